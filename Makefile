@@ -149,7 +149,7 @@ dev: setup ## Build an unoptimised binary quickly, and print its path
 	@$(call FAST,build) --bin lakeport
 	@echo "$(FAST_BIN)"
 
-docs: dev venv ## Generate the reference pages for the command line, the settings and the admin API
+docs: dev venv ## Generate the reference pages for the command line, the settings and the admin API, and the Python client's models
 	@$(PYTHON) deploy/reference.py
 docs: BIN = $(FAST_BIN)
 

@@ -27,6 +27,9 @@ spark-sharing: build spark-venv ## Spark reads shares with the Delta Sharing con
 spark-end-to-end: build spark-venv clients ## Spark reads migrated Hive tables during compaction and URL refresh; SPARK_JARS=… names local connector jars
 	@LAKEPORT_BIN="$(BIN)" LAKEPORT_SPARK_JARS="$(SPARK_JARS)" "$(SPARK_VENV)/bin/python" -m pytest -q -p no:cacheprovider $(SUITES)/sharing/protocol/test_end_to_end.py $(SUITES)/sharing/protocol/test_spark_queries.py $(SUITES)/sharing/protocol/test_databricks_check.py $(SUITES)/sharing/management/test_spark_recipients.py $(SUITES)/sharing/restrictions/test_column_lists_spark.py
 
+spark-portal: build venv spark-venv ## The portal's code for Spark, as a browser shows it; SPARK_JARS=… names local connector jars
+	@LAKEPORT_SPARK_JARS="$(SPARK_JARS)" $(PYTEST) $(SUITES)/console/test_portal_spark.py
+
 spark-streams: build spark-venv ## Spark's streams stop inside a version and resume after each kind of event, on one node and on four
 	@LAKEPORT_BIN="$(BIN)" LAKEPORT_SPARK_JARS="$(SPARK_JARS)" PYTHONDONTWRITEBYTECODE=1 "$(SPARK_VENV)/bin/python" -m model --spark --seeds $(or $(SEEDS),1) --nodes 1,4 $(MODEL)
 
@@ -48,6 +51,8 @@ ON_SPARK4 = SPARK_HOME="$(SPARK4)/pyspark" $(MAKE) $(if $(findstring command,$(o
 spark4-sharing: spark4 ## `spark-sharing` on Spark 4.1; SPARK4_JARS=… names local jars
 	@$(ON_SPARK4)
 spark4-end-to-end: spark4 ## `spark-end-to-end` on Spark 4.1; SPARK4_JARS=… names local jars
+	@$(ON_SPARK4)
+spark4-portal: spark4 ## `spark-portal` on Spark 4.1; SPARK4_JARS=… names local jars
 	@$(ON_SPARK4)
 spark4-streams: spark4 ## `spark-streams` on Spark 4.1; SPARK4_JARS=… names local jars
 	@$(ON_SPARK4)

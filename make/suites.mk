@@ -114,6 +114,9 @@ test-reference: build venv balancers clients $(if $(SPARK4_JARS),spark4) ## The 
 	@deploy/setup.sh xfsprogs
 	@LAKEPORT_SPARK_JARS="$(SPARK4_JARS)" SPARK_HOME="$(SPARK4)/pyspark" PYTHONPATH="$(SPARK4):$$PYTHONPATH" $(PYTEST) --timeout=3600 tests/deployment/test_reference*.py
 
+test-month: build venv balancers clients ## A simulated month of 30 customers on the reference deployment, run with the Python client (as root)
+	@$(PYTEST) --timeout=1800 --capture=no tests/deployment/test_month.py
+
 test-samba: build venv ## LDAP sign-in with Debian's Samba as a domain controller, in a network namespace (as root)
 	@deploy/setup.sh samba samba-ad-provision samba-dsdb-modules samba-vfs-modules iproute2
 	@unshare --net sh -c 'ip link set lo up && $(PYTEST) tests/deployment/test_samba.py'

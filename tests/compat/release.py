@@ -215,7 +215,7 @@ def commands(*words: str) -> Iterator[str]:
             yield from (f"flag {command} {name}" for name in names + aliases)
             yield from (f"{kind} {command} {names[-1]} {value}" for kind, value in re.findall(r"\[(default|env):\s+([^\]=]*)", option))
             # A default that depends on another flag is written in words.
-            yield from (f"default {command} {names[-1]} {value}" for value in re.findall(r"\(default:\s+(\d+),", option))
+            yield from (f"default {command} {names[-1]} {value}" for value in re.findall(r"\(default:\s+(\d+d?),", option))
     for name in re.findall(r"^  ([a-z][\w-]*)", text.partition("\nCommands:\n")[2].partition("\n\n")[0], re.MULTILINE):
         if name != "help":
             yield from commands(*words, name)

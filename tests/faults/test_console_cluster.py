@@ -6,7 +6,7 @@ import pyarrow as pa
 import pytest
 import requests
 from deltalake import DeltaTable
-from harness.browser import signed_in
+from harness.browser import Console, chromium, expect, signed_in
 from harness.rule_owner import Owner
 from harness.slapd import Slapd, password_of
 from harness.store import free_port, wait_for
@@ -77,3 +77,60 @@ def test_one_session_imports_through_any_node(make_cluster):
     assert run(last, 3, table, append="on")["rows"] == 1
     assert sorted(owner.catalog.load_table("n.renamed").scan().to_arrow()["id"].to_pylist()) == [0, 1, 2, 3]
     assert sorted(owner.recipient(node=second).ask("i", "sample").json()["rows"]) == [["0"], ["1"], ["3"]]
+
+
+def test_every_page_shows_the_whole_cluster_from_any_node(make_cluster):
+    first, second, third, last = nodes = start(make_cluster).nodes
+    owner = Owner(first, pa.table({"id": [1, 2]})).share()
+    for n, node in enumerate(nodes, 1):
+        reader = owner.recipient(f"r{n}", node=node)
+        for _ in range(n):
+            reader.lines("d")
+
+    with chromium() as browser:
+        ui = Console(browser.new_page(viewport={"width": 1280, "height": 800}), second.console)
+        ui.sign_in(second.user, second.password)
+        ui.see("Sign out")
+
+        def visit(node, address):
+            """The session of one node holds on the others."""
+            ui.page.goto(f"{node.console}/#/{address}")
+            ui.page.reload()
+            expect(ui.page.locator("main h1")).to_be_visible()
+            expect(ui.page.locator("[aria-busy]")).to_have_count(0)
+
+        def queries(node):
+            visit(node, "activity")
+            return "".join(ui.page.locator(".stat").filter(has_text="Queries").locator("dd").all_inner_texts())
+
+        for node in first, last:
+            wait_for(lambda node=node: queries(node) == "10", "the queries of all nodes are counted")
+            expect(ui.page.get_by_role("group", name="activity").get_by_role("row").filter(has_text="s.d")).to_have_count(4)
+        ui.check("cluster-activity", f"{owner.name}-r4")
+
+        visit(third, f"shares/{owner.name}")
+        ui.click("Remove s.i")
+        ui.click("Remove")
+        expect(ui.page.locator("dialog")).to_have_count(0)
+        visit(first, f"shares/{owner.name}")
+        expect(ui.page.get_by_role("group", name="shared tables").locator("tbody tr")).to_have_count(1)
+
+        pages = {"": "Last 24 hours", "shares": owner.name, "recipients": f"{owner.name}-r4", "activity?tab=Usage": f"{owner.name}-r1",
+                 "tables": f"{owner.name}.n.i", "import": "Drop a CSV", "buckets": owner.name, "access": "No users yet",
+                 "audit": "DeltaSharingUpdateShare", "cluster": "Node 4", "protection": "No replicas", "settings": "audit.retention"}
+
+        def open_all(some):
+            for n, (address, text) in enumerate(pages.items()):
+                visit(some[n % len(some)], address)
+                ui.see(text)
+
+        open_all(nodes)
+        expect(ui.page.get_by_role("alert")).to_have_count(0)
+
+        number = last.number()
+        last.kill()
+        wait_for(lambda: first.cli("share", "update", owner.path, "--description", "less one", check=False).returncode == 0, "it goes on")
+        open_all([first, second, third])
+        visit(first, "activity")
+        expect(ui.page.locator("main .notice.warn").filter(has_text=f"node {number}").first).to_be_visible()
+        ui.check("cluster-activity-incomplete", f"{owner.name}-r1")

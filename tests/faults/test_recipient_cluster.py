@@ -1,6 +1,7 @@
 """Recipients on several nodes, behind a proxy, and across restarts and key rotations."""
 
 import json
+import secrets
 import time
 from concurrent.futures import ThreadPoolExecutor
 
@@ -59,6 +60,25 @@ def test_every_node_agrees(make_cluster):
     wait_for(lambda: statuses() == {403}, "every node refuses")
     first.cli("recipient", "resume", "it/acme")
     assert statuses() == {200}
+
+
+def test_repeats_of_a_rotation_know_what_other_nodes_did(make_cluster):
+    nodes = make_cluster(n_nodes=4, n_drives=1).start().nodes
+    first, last = nodes[0], nodes[-1]
+    prepare(first)
+    first.cli("recipient", "token", "create", "it/acme")
+    rotate = "recipient", "token", "rotate", "it/acme"
+    link, key = first.cli_json(*rotate, "--activation-link")[0]["activationUrl"], {"Idempotency-Key": secrets.token_hex(16)}
+    links = [link.replace(first.endpoint, node.endpoint) for node in nodes]
+    with ThreadPoolExecutor(4) as pool:
+        profiles = list(pool.map(lambda one: requests.post(one, headers=key, timeout=60).json(), links))
+    (token,) = {profile["bearerToken"] for profile in profiles}
+    assert query(last, {"Authorization": f"Bearer {token}"}).ok
+
+    lost, used = (node.cli_json(*rotate)[0] for node in (last, first))
+    headers = {"Authorization": f"Bearer {used['token']}"}
+    assert used["superseded"] == lost["tokenId"] and query(last, headers).ok
+    assert "superseded" not in first.cli_json(*rotate)[0] and query(last, headers).ok
 
 
 def derived_requests(nodes, token):

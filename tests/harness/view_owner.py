@@ -68,7 +68,7 @@ class ViewOwner(Owner):
         return str(done.stdout + done.stderr)
 
     def follow_remedy(self, *options: str) -> str:
-        """Passes the flags that `share info` prints to `share update`."""
-        remedy = re.search(r"`(--[^`]+)` to `lakeport share update`", text := self.printed())
+        """Runs the `share update` that `share info` prints, whole or by its flags."""
+        remedy = re.search(rf"\n  lakeport share update {self.path} (.*)|`(--[^`]+)` to `lakeport share update`", text := self.printed())
         assert remedy, text
-        return self.update(*shlex.split(remedy[1]), *options)
+        return self.update(*shlex.split(remedy[1] or remedy[2]), *options)

@@ -19,6 +19,7 @@ KINDS = {
     "dry-run-differs": "a dry run changed something, or did not have the outcome of its command",
     "stale-edit": "an edit that was based on an earlier revision got no conflict, or changed something",
     "share-unreadable": "a recipient can't read what is shared",
+    "state-differs": "a shared table is reported in another state than its recipients meet",
     "share-differs": "a recipient's rows are not those that are shared",
     "stream-missed-rows": "a follower of a stream missed rows without an error",
     "stream-repeated-rows": "a consumer got a row twice",
@@ -56,6 +57,7 @@ KINDS = {
     "event-missing": "the last event of a key at a webhook or in Kafka is not its last change",
     "secret-in-event": "an event has the contents of a table or object, or a token",
     "committed-file-deleted": "a writer's clean-up deleted a file that its commit to an Iceberg table needs",
+    "usage-changed": "usage that was reported is lost or counted again after a restart",
     "command-refused": "a valid command or write failed",
     "aborted": "the server, a client or this test failed in a way that has no name",
 }

@@ -164,7 +164,7 @@ def test_what_was_in_a_deleted_bucket_is_reattached(own_store, tmp_path):
                  "share update it/x --add all:*:delta:data:all --exclude-columns salary --exclude tmp", "rm -r --force it/data",
                  "rb it/data", *fill):  # fmt: skip
         run(store, line)
-    assert "--reattach s/t" in run(store, "share info it/x").stdout
+    assert "lakeport share update it/x --reattach s/t" in run(store, "share info it/x").stderr
     before = run(store, "apply it --export").stdout
     run(store, "share update it/x --reattach s.t,s.v,all.*")
     assert [table["columns"] for table in store.cli_json("share", "preview", "it/x")] == [["id"], ["id"]]

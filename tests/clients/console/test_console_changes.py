@@ -206,7 +206,7 @@ def test_a_rule_by_clicks_with_properties_and_the_doctor(site, visit, other):
     ui.page.reload()
     ui.check("share-rule", "more.rates")
 
-    for choose, regions in (lambda: ui.fill(Name="acme"), "emea"), (lambda: ui.choose("Recipient", "known"), "emea\napac"):
+    for choose, regions in (lambda: ui.fill(Name="acme"), "emea"), (lambda: ui.choose("Recipient", "known"), "apac"):
         ui.click("Invite recipient")
         choose()
         ui.fill(Property_region=regions)
@@ -216,7 +216,7 @@ def test_a_rule_by_clicks_with_properties_and_the_doctor(site, visit, other):
         ui.give_access()
         ui.see("Activation link created")
         ui.click("Close")
-    assert [other("GET", f"/recipients/{name}")["properties"]["region"] for name in ("acme", "known")] == [["emea"], ["apac", "emea"]]
+    assert [other("GET", f"/recipients/{name}")["properties"]["region"] for name in ("acme", "known")] == [["emea"], ["apac"]]
     ui.click("Invite recipient")
     ui.choose("Recipient", "acme")
     ui.see("Its property region is emea")

@@ -104,6 +104,7 @@ def test_from_a_csv_file_to_the_snippets_of_the_portal(console_store, tab, tmp_p
     portal.click("Rotate token")
     portal.click("End the old one now", "checkbox")
     renewed = portal.download("Rotate", tmp_path / "new")
+    expect(portal.page.locator("dialog")).to_have_count(0)
     portal.click("Sign out")
     (tmp_path / "foreign.share").write_text(profile.read_text().replace("127.0.0.1", "localhost"))
     store.cli("recipient", "token", "create", "it/acme", "--type", "oauth", "--output", str(tmp_path / "oauth.share"))
@@ -146,6 +147,7 @@ def test_rotation_needs_the_setting_and_never_extends_access(own_store):
     new = call(store, old["token"], "rotate", {}).json()
     assert new["expirationTime"] == old["profile"]["expirationTime"]
     assert [token["limits"] for token in store.cli_json("recipient", "token", "list", "it/acme")] == [{"concurrency": 3}] * 3
+    assert call(store, new["bearerToken"], "account").json()["previousExpiresAt"]
     assert call(store, old["token"], "account").json()["replaced"] and "already rotated" in call(store, old["token"], "rotate", {}).text
     records = store.cli_json("admin", "audit", "search", "it", "--action", "sharing:RotateToken", "--outcome", "success")
     assert [(record["event"], record["recipient"]) for record in records] == [("admin", "Acme")]

@@ -133,6 +133,10 @@ def test_an_erased_file_is_listed_only_with_a_partition_that_the_recipient_sees(
     owner.delete("note = 'gone'")
     erase(owner, "d")
     assert '"region":"us"' in stream(reader, "d", startingVersion=1, endingVersion=1).text
+    assert "secret" not in (kept := stream(reader, "d", startingVersion=2, endingVersion=2)).text and kept.ok
+    # The erasure has recorded nothing for this filter.
+    owner.update("--row-filter", "note IN ('mine', 'ours')", "--yes")
+    assert '"region":"us"' in stream(reader, "d", startingVersion=1, endingVersion=1).text
     assert "secret" not in (refused := stream(reader, "d", startingVersion=2, endingVersion=2)).text and "reload" in refused.text
     assert "secret" not in stream(reader, "d", startingVersion=3).text
 

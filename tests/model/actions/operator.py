@@ -28,8 +28,19 @@ def start(world: World) -> None:
 def restart(world: World) -> None:
     how = world.pick(["kill", "kill", "terminate"])
     with world.step(f"{how} the server, and start it"):
+        before = counted_usage(world)
         getattr(world.server, how)()
         start(world)
+        after = counted_usage(world)
+        if before and after and before != after:
+            world.report("usage-changed", f"{before} became {after}")
+
+
+def counted_usage(world: World) -> Any:
+    """The total of all recipients, unless the report says that some of it can't be counted now."""
+    usage = checked(world.server.admin("POST", "/share-usage", {"since": "2020-01", "until": "2100-01"})).json()
+    is_delayed = any(warning["kind"] in ("pending", "unreadable", "unreachable") for warning in usage["warnings"])
+    return None if is_delayed else usage["total"]
 
 
 @action(1)

@@ -116,9 +116,17 @@ class Rule:
         name, old = world.pick(self.recipients.items())
         with world.step(f"{name} rotates its token in the portal"):
             self.admin("PUT", "/config/delta_sharing.self_rotation", {"value": name})
-            headers = {"authorization": f"Bearer {old.token}"}
-            rotated = world.server.send("POST", "/_delta-sharing/portal/api/rotate", {"immediately": True}, headers)
-            self.recipients[name] = Recipient(world.server, self.name, checked(rotated).json()["bearerToken"])
+
+            def ask(route: str, token: str) -> Any:
+                headers = {"authorization": f"Bearer {token}"}
+                return checked(world.server.send("POST", f"/_delta-sharing/portal/api/{route}", {}, headers)).json()
+
+            token = ask("rotate", old.token)["bearerToken"]
+            if world.pick([False, True]):
+                # The response was lost.
+                token = ask("rotate", old.token)["bearerToken"]
+            ask("end-overlap", token)
+            self.recipients[name] = Recipient(world.server, self.name, token)
             self.expect_ended(old)
 
     def expect_ended(self, recipient: Recipient) -> None:

@@ -127,8 +127,8 @@ class DefaultShare:
                     world.report("share-differs", f"{result.route}: {world.explain(allowed ^ set(result.rows)) or 'rows twice'}")
         elif entry:
             world.counts[f"reads of {entry.state} tables"] += 1
-            if entry.state == "withheld":
-                self.check_reported(entry)
+        if entry and entry.state != "removed":
+            self.check_reported(entry)
 
     def try_credentials(self, allowed: set[str]) -> list[Result]:
         """Tries those that were just vended on every stored object that holds something else."""
@@ -145,8 +145,12 @@ class DefaultShare:
     def check_reported(self, entry: Entry) -> None:
         response = checked(self.world.server.admin("GET", f"/shares/{SHARE}"))
         skipped = {(schema["name"], table["name"]) for schema in response.json()["schemas"] for table in schema.get("skipped", [])}
-        if (entry.schema, entry.name) not in skipped:
+        if entry.state == "withheld" and (entry.schema, entry.name) not in skipped:
             self.world.report("withholding-unreported", f"{entry}: {describe(response)}")
+        states = {(one["schema"], one["table"]): one["state"] for one in response.json().get("tableStates", [])}
+        state = states.get((entry.schema, entry.name), "open")
+        if ("served" if state in ("open", "changed") else state) != entry.state:
+            self.world.report("state-differs", f"{entry} is {entry.state}, and reported as {state}")
 
     def count(self, entry: Entry) -> None:
         table, counts = entry.table, self.world.counts

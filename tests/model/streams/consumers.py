@@ -218,13 +218,7 @@ class Poller(SharingClient):
         yield from self.poll()
 
     def poll(self) -> Iterator[Record]:
-        try:
-            found = appended(self.ask(f"changes?startingTimestamp={self.since}")[1]) if self.since else self.ask("query", {})[1]
-        except Stopped as error:
-            # The protocol has no empty response for a time after the last version.
-            if "no version for timestamp" not in str(error) or " after " not in str(error):
-                raise
-            found = []
+        found = appended(self.ask(f"changes?startingTimestamp={self.since}")[1]) if self.since else self.ask("query", {})[1]
         yield from [record for file in found for record in self.read(file)]
         # Times are in milliseconds. Nothing else happens in the one that is noted.
         time.sleep(0.002)
@@ -245,10 +239,8 @@ class VersionPoller(SharingClient):
         latest = self.latest()
         if self.version is None:
             found = self.ask("query", {"version": latest})[1]
-        elif latest > self.version:
-            found = appended(self.ask(f"changes?startingVersion={self.version + 1}&endingVersion={latest}")[1])
         else:
-            return
+            found = appended(self.ask(f"changes?startingVersion={self.version + 1}&endingVersion={latest}")[1])
         yield from [record for file in found for record in self.read(file)]
         self.version = latest
 

@@ -24,7 +24,7 @@ from ..server import Credentials, Server, checked, eventually
 from ..world import Standby
 from .consumers import SCHEMA, SHARE, SharingStream, Stopped
 from .pipeline import DELAY, Cause, Pipeline
-from .terms import COLUMNS, CONDITIONS, today
+from .terms import COLUMNS, CONDITIONS, OWN_ROWS, today
 
 # It takes the pipeline, and may have optional parameters.
 Event = Callable[..., None]
@@ -53,10 +53,10 @@ def append(line: Pipeline) -> None:
 
 
 @event(0.3)
-def delete_row(line: Pipeline) -> None:
+def delete_row(line: Pipeline, spared_tenant: str | None = None) -> None:
     world = line.world
     table = world.pick(line.tables.values())
-    row = world.pick(table.live_rows())
+    row = world.pick(row for row in table.live_rows() if row.cells["tenant"] != spared_tenant)
     with world.step(f"delete the row {row.cells['id']}"):
         if table.format == DELTA:
             world.engines.delta(table).delete(f"id = '{row.cells['id']}'")
@@ -495,6 +495,37 @@ def erase_deleted(line: Pipeline) -> None:
     append(line)
     with nullcontext() if has_caught_up and not (line.options.get("rowFilter") or line.was_cleaned_up) else line.breaking(Cause.ERASURE):
         line.drain()
+
+
+@event(0)
+def erase_another_tenants_row(line: Pipeline) -> None:
+    """Consumers are behind the commit that added the erased file. Those that the erasure says can go on must do so.
+
+    Under a filter by tenant, it must make none reload. A cleanup may have removed a stream's last batch.
+    """
+    world, outcomes = line.world, {}
+    world.require(line.mode == "immediate" and not line.was_cleaned_up)
+    line.drain()
+    append(line)
+    delete_row(line, spared_tenant=line.tenant)
+    with world.step("erase the deleted rows of the whole namespace"):
+        for table in line.tables.values():
+            done = world.server.cli("table", "erase-deleted", f"it/{table.bucket.name}/{table.path.rsplit('/', 1)[0]}", "--recursive",
+                                    "--yes", "--json", check=False)
+            results = [json.loads(text) for text in done.stdout.splitlines()]
+            outcomes |= {one["recipient"]: one["outcome"] for result in results for one in result.get("readers", [])}
+            if not any("readers" in result for result in results):
+                world.report("command-refused", done.stderr)
+    is_own = any(OWN_ROWS in line.options.get(name, "") for name in ("rowFilter", "partitionFilter"))
+    append(line)
+    with line.breaking(Cause.ERASURE):
+        line.drain()
+        with world.step("compare the consumers with what the erasure has said of them"):
+            for job in line.jobs:
+                outcome = outcomes.get(line.recipient_of_token.get(job.consumer.token, ""))
+                world.counts[f"consumers after an erasure ({outcome})"] += 1
+                if job.has_failed and not job.cause and (outcome == "continues" or is_own):
+                    world.report("stream-failed", f"{job} has failed after the erasure of another tenant's row, which said '{outcome}'")
 
 
 @event(0)

@@ -62,6 +62,7 @@ class Pipeline(Terms):
         self.tables: dict[str, Table] = {}
         self.jobs: list[Job] = []
         self.recipients: list[str] = []
+        self.recipient_of_token: dict[str, str] = {}
         self.mode = "immediate"
         self.rows: dict[str, Row] = {}
         # The rows that are not published yet, with the day of their commit; and those that a promotion or a restore has undone.
@@ -127,7 +128,9 @@ class Pipeline(Terms):
         """Of a new recipient."""
         self.recipients.append(name := f"r{len(self.recipients)}")
         self.admin("POST", "/recipients", {"name": name, "shares": [SHARE], "properties": {"tenant": self.tenant}})
-        return str(self.admin("POST", f"/recipients/{name}/tokens", {})["token"])
+        token = str(self.admin("POST", f"/recipients/{name}/tokens", {})["token"])
+        self.recipient_of_token[token] = name
+        return token
 
     def alter(self, **change: Any) -> None:
         with self.world.step(f"set {change}"):

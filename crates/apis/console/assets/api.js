@@ -28,7 +28,7 @@ export function errorOf(status, text, header) {
   const code = error?.type ?? error?.code;
   if (code === "CrossOrigin" || (code === "NotSignedIn" && session.user)) dispatchEvent(new Event("session-ended"));
   const diagnostics = error?.diagnostics ?? JSON.parse(header ?? "[]");
-  const remedy = remedyOf({ code, remedy: error?.remedy, diagnostics }) ?? "";
+  const remedy = remedyOf({ code, remedy: error?.remedy, diagnostics }, { isRoot: session.user === "root" }) ?? "";
   return new ApiError(inClicks(error?.message, diagnostics) || code || `the server responded with status ${status}`, { code, remedy, status, changes: error?.changes, diagnostics });
 }
 

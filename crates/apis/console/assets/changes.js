@@ -3,13 +3,14 @@
 import { ApiError, CONFIRMED, admin, askToConfirm, path } from "./api.js";
 import { ask } from "./dialog.js";
 import { bullets, go, h, muted, notice } from "./dom.js";
+import { inLocalTime } from "./format.js";
 import { inClicks } from "./remedies.js";
 import { groupedEffects, groupedNames } from "./summary.js";
 
 /** The routes that can change access. The server plans them below /plan. */
 const PLANNED = /^\/((shares|recipients|tokens|users|user-groups|policies|keys|config)(\/|$)|buckets\/[^/]+\/policy$)/;
 /** Fields that change without an edit. */
-const VOLATILE = /^(revision|updatedAt|changedAt|lastUsedAt|lastUsedFrom|usedBytes|warnings|problems|diagnostics|tokens|tokenCount|publishedVersions|requiredProperties)$/;
+const VOLATILE = /^(revision|updatedAt|changedAt|lastUsedAt|lastUsedFrom|usedBytes|warnings|problems|diagnostics|tokens|tokenCount|publishedVersions|tableStates|noticeSetAt|requiredProperties|singleValuedProperties)$/;
 
 export const isSame = (a, b) => JSON.stringify(a) === JSON.stringify(b);
 const isRecord = (value) => value != null && typeof value === "object" && !Array.isArray(value);
@@ -92,13 +93,19 @@ export async function writeOn(basis, write, explain) {
   }
 }
 
+/** The warnings of a response, without those that repeat the state of a shared table. Its page shows that with buttons. */
+export function otherWarnings(response) {
+  const messages = [...new Set((response?.tableStates ?? []).flatMap(({ conditions = [] }) => conditions.map(({ message }) => message)))];
+  return (response?.warnings ?? []).filter((text) => !messages.some((message) => text.includes(message)));
+}
+
 function warningsOf(response) {
   const ofCheck = ({ table, warnings = [], clients = [] }) => {
     const unable = Map.groupBy(clients.filter(({ readable, reason }) => readable === false && !warnings.some((text) => text.includes(reason))), ({ reason }) => reason);
     const lines = [...unable].map(([reason, some]) => `not readable by ${some.map(({ client }) => client).join(", ")}: ${reason}`);
     return [...warnings, ...lines].map((text) => `${table}: ${text}`);
   };
-  return [...(response?.warnings ?? []), ...(response?.checks ?? []).flatMap(ofCheck)].map((text) => inClicks(text, response.diagnostics));
+  return [...otherWarnings(response), ...(response?.checks ?? []).flatMap(ofCheck)].map((text) => inLocalTime(inClicks(text, response.diagnostics)));
 }
 
 const unread = [];
@@ -106,7 +113,7 @@ const unread = [];
 /** The server's warnings about the last change, for the page that follows it. */
 export const takeWarnings = () => [...new Set(unread.splice(0))];
 
-const linesOf = (plans, name) => [...new Set(plans.flatMap((plan) => plan[name] ?? []))];
+const linesOf = (plans, name) => [...new Set(plans.flatMap((plan) => plan[name] ?? []))].map(inLocalTime);
 
 /** What plans give and take, and their warnings. */
 export function planDetails(plans, details) {
@@ -128,13 +135,14 @@ async function approve(plans, details) {
 
 /**
  * Sends admin requests about one object after one question, and returns the last response. `steps(seen)` gives them as
- * `[method, url, body]`. `details()` adds to the question.
+ * `[method, url, body]`. `details()` adds to the question, and `vet(plan)` can refuse the first step by throwing.
  */
-export function changeInSteps(steps, basis, details) {
+export function changeInSteps(steps, basis, details, vet) {
   const send = (prefix, [method, url, body], headers) => admin(method, prefix + url, body, { ...precondition(basis), ...headers });
   const plan = () => Promise.all(steps(basis?.seen).filter(([, url]) => PLANNED.test(url)).map((step) => send("/plan", step)));
   return writeOn(basis, async (_, seen) => {
     const [requests, plans] = [steps(seen), await plan()];
+    vet?.(plans[0]);
     // Asked before the first step, so that a no leaves nothing half done.
     const consequences = [...new Set(plans.flatMap((one) => one.consequences ?? []))];
     if (consequences.length) await askToConfirm(consequences.map((text) => inClicks(text, plans.flatMap((one) => one.diagnostics ?? []))));
@@ -151,4 +159,4 @@ export function changeInSteps(steps, basis, details) {
 }
 
 /** One request. A `body` that is a function gets the object that the change is made on. Only a POST that creates has no basis. */
-export const change = (method, url, body, basis, details) => changeInSteps((seen) => [[method, url, typeof body === "function" ? body(seen) : body]], basis, details);
+export const change = (method, url, body, basis, details, vet) => changeInSteps((seen) => [[method, url, typeof body === "function" ? body(seen) : body]], basis, details, vet);

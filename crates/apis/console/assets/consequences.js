@@ -65,7 +65,7 @@ export async function recoveryText(bucket) {
   const recovery = await recoveryWindowOf(bucket);
   if (!recovery) return "This can't be undone, unless the bucket has a recovery window.";
   return recovery.seconds > 0
-    ? `For ${period(recovery.seconds)}, lakeport admin restore can undo this from the bucket's recovery window.`
+    ? `For ${period(recovery.seconds)}, Restore objects can undo this from the bucket's recovery window.`
     : "The bucket has no recovery window, so this can't be undone.";
 }
 

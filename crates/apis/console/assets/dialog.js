@@ -92,7 +92,7 @@ export function show(title, content, { isWide } = {}) {
 
 /** A form that stays open, with the error, until `submit(FormData)` succeeds. `footer` stays in view above its buttons. */
 export function form(title, content, verb, submit, { isWide, isDangerous, footer } = {}) {
-  const problem = h("div");
+  const problem = h("div.problem");
   const ok = h(`button.primary.${isDangerous ? "danger" : ""}`, { type: "submit" }, verb);
   const cancel = h("button", { type: "button", onclick: () => dialog.close() }, "Cancel");
   const onsubmit = (event) => {

@@ -64,8 +64,8 @@ export const stack = (...content) => h("div.stack", null, content);
 export const joined = (items) => items.flatMap((item, n) => (n ? [", ", item] : [item]));
 
 export function errorNotice(error) {
-  const message = error.message.charAt(0).toUpperCase() + error.message.slice(1);
-  return h("div.notice.bad", { role: "alert" }, h("strong", null, message), error.remedy && h("p", null, `Fix: ${error.remedy}`));
+  // A message may begin with a name, so its case stays.
+  return h("div.notice.bad", { role: "alert" }, h("strong", null, "Error: ", error.message), error.remedy && h("p", null, `Fix: ${error.remedy}`));
 }
 
 export function heading(title, { subtitle, crumbs, buttons } = {}) {

@@ -92,8 +92,10 @@ async function render({ type }) {
 
 function toggleTheme() {
   const { dataset } = document.documentElement;
-  const isDark = dataset.theme ? dataset.theme === "dark" : matchMedia("(prefers-color-scheme: dark)").matches;
-  dataset.theme = localStorage.theme = isDark ? "light" : "dark";
+  const ofSystem = matchMedia("(prefers-color-scheme: dark)").matches ? "dark" : "light";
+  const wanted = (dataset.theme || ofSystem) === "dark" ? "light" : "dark";
+  // Back at the system's theme, the console follows the system again.
+  dataset.theme = localStorage.theme = wanted === ofSystem ? "" : wanted;
 }
 
 async function signOut() {

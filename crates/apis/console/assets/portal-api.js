@@ -6,15 +6,16 @@ const BASE = new URL("..", import.meta.url).href;
 let credential;
 
 async function request(url, options, triesLeft = 5) {
-  const response = await fetch(BASE + url, { cache: "no-store", credentials: "omit", ...options })
-    .catch(() => Promise.reject(new ApiError("the server did not respond", { remedy: "check your connection, and try again" })));
+  const lost = () => Promise.reject(new ApiError("the server did not respond", { remedy: "check your connection, and try again" }));
+  const response = await fetch(BASE + url, { cache: "no-store", credentials: "omit", ...options }).catch(lost);
   if (response.status === 429 && triesLeft) {
     await new Promise((resolve) => setTimeout(resolve, 1000));
     return request(url, options, triesLeft - 1);
   }
-  if (response.ok) return options.isFile ? response.blob() : response.json();
+  if (response.ok) return (options.isFile ? response.blob() : response.json()).catch(lost);
   const body = await response.json().catch(() => ({}));
-  if (response.status === 401) throw new ApiError("this profile is not valid, or has expired", { remedy: "ask the provider for a new one" });
+  // The server says why it refuses a JWT, which only the recipient's own identity provider can correct.
+  if (response.status === 401 && !credential?.bearerToken?.includes(".")) throw new ApiError("this profile is not valid, or has expired", { remedy: "ask the provider for a new one" });
   throw new ApiError(body.message ?? body.error?.message ?? body.error_description ?? `the server responded with status ${response.status}`, body.error);
 }
 
@@ -31,7 +32,15 @@ async function token() {
 export const call = async (url, body) =>
   request(url, { headers: { authorization: `Bearer ${await token()}` }, ...(body && { method: "POST", body: JSON.stringify(body) }) });
 
-export const activate = () => request(`activate${location.search}`, { method: "POST" }, 0);
+/** Whether this tab has asked for the link's profile, and has not got it. */
+export const isActivating = () => Boolean(history.state?.activationKey);
+
+/** The key lets only this tab repeat the request. It survives a reload, and is dropped with the link once the profile is saved. */
+export function activate() {
+  const random = () => Array.from(crypto.getRandomValues(new Uint8Array(16)), (byte) => byte.toString(16).padStart(2, "0")).join("");
+  if (!isActivating()) history.replaceState({ activationKey: random() }, "");
+  return request(`activate${location.search}`, { method: "POST", headers: { "idempotency-key": history.state.activationKey } }, 0);
+}
 
 export function useProfile(profile) {
   credential = { ...profile };
@@ -48,7 +57,7 @@ export async function readProfile(file) {
     throw new ApiError(`this profile is for ${profile.endpoint}`, { remedy: "open the portal at that address, with /portal in place of /v1" });
   }
   if (!profile.bearerToken && !isHere(profile.tokenEndpoint)) {
-    throw new ApiError("this profile uses your own identity provider", { remedy: "paste an access token of it under Token" });
+    throw new ApiError("this profile uses your own identity provider", { code: "OwnProvider", remedy: "paste an access token of it under Token" });
   }
   return profile;
 }
@@ -64,9 +73,15 @@ async function list(url) {
   return items;
 }
 
+/** The provider's notice, and the tables that are not open. A failure is shown in their place, and hides no table. */
+export const shareStatus = (share) => call(path`v1/shares/${share}/status`).catch((error) => ({ error, tables: [] }));
+
 export async function listShares() {
   const shares = await list("v1/shares");
-  await inParallel(shares, async (share) => (share.tables = await list(path`v1/shares/${share.name}/all-tables`)), 2);
+  await inParallel(shares, async (share) => {
+    share.tables = await list(path`v1/shares/${share.name}/all-tables`);
+    share.status = await shareStatus(share.name);
+  }, 2);
   return shares.sort((a, b) => a.name.localeCompare(b.name));
 }
 

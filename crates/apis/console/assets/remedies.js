@@ -1,5 +1,7 @@
 // The server words its remedies for the command line. These say what to click instead, wherever the console can do it.
 
+import { withoutFlags } from "./flags.js";
+
 /** By an error's own code, where that is specific enough. */
 const BY_ERROR_CODE = new Map(Object.entries({
   NoSuchShare: "open Shares to see which ones exist",
@@ -21,7 +23,7 @@ const SET_ENDPOINT = "set delta_sharing.endpoint to https://HOST under Settings,
 
 /** A line for each code of lakeport-diagnostics, which a Rust test compares. With null, the server's words stay. */
 const REMEDIES = {
-  DeniedByPolicy: () => "ask an administrator for a policy that allows it",
+  DeniedByPolicy: (_, { isRoot }) => (isRoot ? "check the bucket's policy on its Rules page, and that of your access key under Root keys" : "ask an administrator for a policy that allows it"),
   FeatureLevelTooLow: () => "upgrade every node, and if the level is held, reset feature_level.hold under Settings",
   InConfiguration: null,
   UndropNameUnavailable: null,
@@ -39,9 +41,9 @@ const REMEDIES = {
   TableNotPublished: null,
   TableClosed: () => "check its columns and filters and set them again in the table's Options, with Open the table again",
   ViewChanged: ({ schema, table }) => `click Approve beside ${schema}/${table} to share the view that has this name as it is now`,
-  BucketDeleted: ({ schema, table }) => `click Remove beside ${schema}/${table}; to share what is there now, run lakeport share update with --reattach, which keeps its options`,
+  BucketDeleted: ({ schema, table }) => `click Remove beside ${schema}/${table}, or Reattach to share what is there now with the same restrictions`,
   TableWithheld: ({ schema, table }) => `click Exempt beside ${schema}/${table} to share all of it, or add it with a filter, mask or column list`,
-  TableReplaced: ({ schema, table }) => `click Remove beside ${schema}/${table} and add it again, with its restrictions`,
+  TableReplaced: ({ schema, table }) => `click Reattach beside ${schema}/${table} to share that one with the same restrictions`,
   RewriteNeeded: () => "with Rewrite files set to Where needed",
   UnreadableColumn: () => "untick it under Share only some columns or rows",
   MissingProperty: () => "set it on the recipient's page",
@@ -70,6 +72,8 @@ const FLAGS = / \(`--(rule|exempt)\b[^`]*`\)/g;
 /** A command that changes a setting. */
 const SET_SETTING = /(?:run:? )?lakeport admin config set ALIAS ([\w.]+) (off|on)\b/g;
 
+const RAISE_QUOTA = "raise it with `lakeport admin quota set`";
+
 const clicksFor = ({ code, parameters = {} }, page) => Object.hasOwn(REMEDIES, code) && REMEDIES[code]?.(parameters, page);
 
 /** A diagnostic's words in place of its advice, which may begin a sentence. */
@@ -82,10 +86,12 @@ function replacement(diagnostic, page) {
 export function inClicks(message, diagnostics = [], page = {}) {
   // The longest first, because one may contain another. What was inserted is not searched again.
   const replace = (text, [first, ...rest]) => (first ? text.split(first.advice).map((part) => replace(part, rest)).join(replacement(first, page)) : text);
-  return replace(message, diagnostics.filter(({ advice }) => advice && message?.includes(advice)).sort((a, b) => b.advice.length - a.advice.length))?.replace(FLAGS, "")
-    .replace(SET_SETTING, "set $1 to $2 under Settings");
+  const text = replace(message, diagnostics.filter(({ advice }) => advice && message?.includes(advice)).sort((a, b) => b.advice.length - a.advice.length))?.replace(FLAGS, "")
+    .replace(SET_SETTING, "set $1 to $2 under Settings").replace(RAISE_QUOTA, "raise it on the bucket's Rules page");
+  // An import has flags of the same names, which its diagnostics identify.
+  return text && !page.labels ? withoutFlags(text) : text;
 }
 
 /** The remedy of an error or a finding. */
-export const remedyOf = ({ code, remedy, diagnostics = [] }) =>
-  diagnostics.map((one) => !one.advice && clicksFor(one, {})).find(Boolean) ?? BY_ERROR_CODE.get(code) ?? inClicks(remedy, diagnostics);
+export const remedyOf = ({ code, remedy, diagnostics = [] }, page = {}) =>
+  diagnostics.map((one) => !one.advice && clicksFor(one, page)).find(Boolean) ?? BY_ERROR_CODE.get(code) ?? inClicks(remedy, diagnostics);

@@ -4,6 +4,11 @@ import { copyable, select } from "./dialog.js";
 import { fill, h, muted, notice, stack } from "./dom.js";
 
 const NEED_CREDENTIALS = ["DuckDB", "Trino"];
+const SPARK_OPTIONS = [
+  "spark.sql.extensions=io.delta.sql.DeltaSparkSessionExtension",
+  "spark.sql.catalog.spark_catalog=org.apache.spark.sql.delta.catalog.DeltaCatalog",
+  "spark.sql.parquet.fieldId.read.enabled=true",
+];
 export const python = JSON.stringify;
 const quoted = (mark) => (text) => mark + text.replaceAll(mark, mark + mark) + mark;
 export const [literal, identifier, backticks] = ["'", '"', "`"].map(quoted);
@@ -12,20 +17,20 @@ const property = (text) => text.replace(/[^ -[\]-~]/g, (unit) => `\\u${unit.char
 
 /** By client: a hint, and blocks of code with their labels. */
 function snippets({ share, schema, name }, { file, endpoint, type }) {
-  // Clients split the address at its last '#', and the name at dots.
-  const address = python(`${file}#${share}.${schema}.${name}`);
+  // Clients split the address at its last '#', and the name at dots. Python's client puts the parts into URLs as they are.
+  const escaped = (part) => part.replace(/[.#?%]/g, (mark) => `%${mark.charCodeAt(0).toString(16).toUpperCase()}`);
+  const address = (parts) => python(`${file}#${parts.join(".")}`);
+  const spark = (coordinates, ...options) => ["Give the profile's full path on a cluster.",
+    ["Shell", [`pyspark --packages io.delta:delta-sharing-spark_${coordinates}`, ...[...SPARK_OPTIONS, ...options].map((one) => `--conf ${one}`)].join(" \\\n  ")],
+    ["Python", `spark.read.format("deltaSharing").load(${address([share, schema, name])}).show()`]];
   const catalog = `${endpoint}/_iceberg-sharing`;
   const token = type === "bearer" ? "the bearerToken of your profile" : "an access token from your profile's tokenEndpoint";
   const query = `SELECT * FROM shared.${identifier(schema)}.${identifier(name)} LIMIT 10;`;
   return {
-    pandas: [`Run it in the folder of ${file}.`, ["Python", `import delta_sharing  # pip install delta-sharing\n\ndf = delta_sharing.load_as_pandas(${address})\nprint(df)`]],
-    Spark: ["The package is for Spark 3.5. The last option spares Spark 4.1 hundreds of requests for each file. Give the profile's full path on a cluster.",
-      ["Shell", `pyspark --packages io.delta:delta-sharing-spark_2.12:3.3.2 \\
-  --conf spark.sql.extensions=io.delta.sql.DeltaSparkSessionExtension \\
-  --conf spark.sql.catalog.spark_catalog=org.apache.spark.sql.delta.catalog.DeltaCatalog \\
-  --conf spark.sql.parquet.fieldId.read.enabled=true \\
-  --conf spark.hadoop.parquet.hadoop.vectored.io.enabled=false`],
-      ["Python", `spark.read.format("deltaSharing").load(${address}).show()`]],
+    pandas: [`Run it in the folder of ${file}.`, ["Python", `import delta_sharing  # pip install delta-sharing\n\ndf = delta_sharing.load_as_pandas(${address([share, schema, name].map(escaped))})\nprint(df)`]],
+    "Spark 3.5": spark("2.12:3.3.2"),
+    // With vectored reads, the connector makes hundreds of requests for each file.
+    "Spark 4.1": spark("4.1_2.13:4.4.0", "spark.hadoop.parquet.hadoop.vectored.io.enabled=false"),
     Databricks: ["As a metastore admin of a workspace with Unity Catalog.",
       ["Shell", `databricks providers create lakeport TOKEN --recipient-profile-str "$(cat ${shell(`./${file}`)})"`],
       ["SQL", `CREATE CATALOG shared USING SHARE lakeport.${backticks(share)};\nSELECT * FROM shared.${backticks(schema)}.${backticks(name)} LIMIT 10;`]],
@@ -58,10 +63,20 @@ export function clientChoice(clients, render) {
 
 export const codeBlocks = ([hint, ...blocks]) => [muted(hint), blocks.map((block) => copyable(...block))];
 
+/** Why a client can't read a table, if it can't. */
+function obstacle(client, { share, schema, name }, { vendsCredentials }) {
+  if (vendsCredentials === false && NEED_CREDENTIALS.includes(client)) {
+    return `${client} needs temporary storage credentials, which this server does not send over plain HTTP. `
+      + "Ask the provider to turn on TLS. Until then, use pandas or Spark, or download the table as Parquet.";
+  }
+  return client.startsWith("Spark") && /[.#]/.test(share + schema + name)
+    && "Spark's connector can't address a name that contains a dot or #. Use pandas, download the table as Parquet, or ask the provider to share it under another name.";
+}
+
 export function connectionCode(table, account) {
   const all = snippets(table, account);
-  return clientChoice(Object.keys(all), (client) => (account.vendsCredentials === false && NEED_CREDENTIALS.includes(client)
-    ? notice("warn", `${client} needs temporary storage credentials, which this server does not send over plain HTTP. `,
-      "Ask the provider to turn on TLS. Until then, use pandas or Spark, or download the table as Parquet.")
-    : codeBlocks(all[client])));
+  return clientChoice(Object.keys(all), (client) => {
+    const text = obstacle(client, table, account);
+    return text ? notice("warn", text) : codeBlocks(all[client]);
+  });
 }

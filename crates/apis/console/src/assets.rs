@@ -23,7 +23,8 @@ const OF_CONSOLE: Files = files![
     "pages/shares.js" "pages/sign-in.js" "pages/tables.js" "pages/tokens.js" "pages/properties.js" "changes.js" "permissions.js"
     "pages/import-questions.js" "pages/table-edits.js" "pages/table-restore.js" "summary.js" "consequences.js" "versions.js" "pages/dropped.js"
     "pages/object-edits.js" "pages/recovery-window.js" "pages/grants.js" "pages/table-access.js" "pages/table-connect.js"
-    "pages/table-names.js" "pages/table-reads.js"
+    "pages/table-names.js" "pages/table-reads.js" "flags.js" "pages/namespaces.js" "pages/share-outcome.js"
+    "pages/share-picker.js" "pages/share-sources.js" "pages/share-states.js" "pages/usage.js"
 ];
 const OF_PORTAL: Files = files!["portal.html" "portal.js" "portal-api.js" "portal-pages.js"];
 

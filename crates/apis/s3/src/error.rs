@@ -55,7 +55,9 @@ pub(crate) fn from_denied(denied: Denied) -> S3Error {
     let hint = if denied.is_of_table { OF_TABLE } else { "" };
     // A key may have characters that no XML document can have.
     let message = format!("Access Denied: {denied}.{hint}").replace(char::is_control, "\u{fffd}");
-    access_denied(message, &[Code::DeniedByPolicy.into()])
+    // The protection of a table's file has its own remedy, and also refuses root.
+    let cause = (!denied.is_of_table).then(|| Diagnostic::from(Code::DeniedByPolicy));
+    access_denied(message, cause.as_slice())
 }
 
 fn access_denied(message: String, diagnostics: &[Diagnostic]) -> S3Error {

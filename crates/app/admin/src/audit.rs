@@ -1,6 +1,8 @@
-//! Searches the audit log, reports the activity of shares, and configures the webhook.
+//! Searches the audit log, reports the activity and usage of shares, and configures the webhook.
 
 mod csv;
+mod recipients;
+mod usage;
 
 use crate::access::readers::{self, READERS_MAX};
 use crate::error::AdminError;
@@ -33,6 +35,8 @@ pub(crate) fn routes(routes: Routes) -> Routes {
         .on(&api::PUT_AUDIT_WEBHOOK, put_webhook)
         .on(&api::DELETE_AUDIT_WEBHOOK, delete_webhook)
         .on(&api::GET_SHARE_ACTIVITY, activity)
+        .on(&api::GET_SHARE_USAGE, usage::get)
+        .on(&api::EXPORT_SHARE_USAGE, usage::export)
 }
 
 async fn search(
@@ -197,6 +201,10 @@ async fn activity(
     let mut filter = filter_of(&admin, &view, of_shares)?;
     filter.needs_share = true;
     filter.share_ids = visible_shares(&caller, &view).await?;
+    if let Some(text) = &query.recipient {
+        filter.recipient_ids = recipients::ids_named(&view, text).await?;
+    }
+    let is_unknown_recipient = filter.recipient_ids.is_empty();
     let (since, until) = filter.period.texts();
     let readers = source_readers(&admin, &view, &query, &mut filter).await?;
     let is_unknown_source = filter.source.as_ref().is_some_and(|s| !s.has_location());
@@ -209,9 +217,7 @@ async fn activity(
     } else {
         (activity.summary, activity.warnings) =
             admin.audit.summarize(&view, filter, interval).await?;
-        for row in &mut activity.summary {
-            row.description = row.recipient.as_deref().and_then(|name| describe_token(&view, name));
-        }
+        recipients::describe(&view, &mut activity.summary)?;
     }
     hide_denied_shares(&caller, &mut activity).await?;
     if activity.readers.len() > READERS_MAX {
@@ -230,9 +236,10 @@ async fn activity(
     if let Some(share) = query.share.filter(|_| is_empty)
         && view.share(&share)?.is_none()
     {
-        return Err(AdminError::no_such("NoSuchShare", "share", &share).with_remedy(
-            "`lakeport table share list ALIAS` lists the shares; for a removed one, widen --since",
-        ));
+        return Err(unknown_share(&share));
+    }
+    if let Some(text) = query.recipient.filter(|_| is_empty && is_unknown_recipient && sees_all) {
+        return Err(recipients::unknown(&text));
     }
     let is_mistake = is_empty && activity.readers.is_empty() && is_unknown_source && sees_all;
     if let Some(source) = query.source.filter(|_| is_mistake) {
@@ -240,6 +247,12 @@ async fn activity(
             .with_remedy("write a table that has no name as s3://BUCKET/PATH; for a dropped or renamed table, widen --since"));
     }
     Ok(Json(activity))
+}
+
+fn unknown_share(name: &str) -> AdminError {
+    AdminError::no_such("NoSuchShare", "share", name).with_remedy(
+        "`lakeport table share list ALIAS` lists the shares; for a removed one, widen --since",
+    )
 }
 
 /// The recipients who can read the query's source. The filter learns all that identifies that source in records.
@@ -296,7 +309,16 @@ async fn former_tables(
     Ok(ids)
 }
 
-/// A policy may deny a share that was removed, which is in no list.
+/// Those of these shares that the caller may see. A policy may deny a share that was removed, which is in no list.
+async fn allowed_shares(
+    caller: &Caller,
+    names: BTreeSet<String>,
+) -> Result<BTreeSet<String>, AdminError> {
+    let resource = |share: &String| Resource::NamedShare(share.clone());
+    let allowed = caller.allowed(caller.action(), Vec::from_iter(names), resource).await?;
+    Ok(allowed.into_iter().collect())
+}
+
 async fn hide_denied_shares(
     caller: &Caller,
     activity: &mut api::Activity,
@@ -304,9 +326,8 @@ async fn hide_denied_shares(
     let named = activity.summary.iter().map(|row| row.share.clone());
     let named: BTreeSet<String> =
         named.chain(activity.records.iter().filter_map(|record| record.share.clone())).collect();
-    let resource = |share: &String| Resource::NamedShare(share.clone());
-    let visible = caller.allowed(caller.action(), Vec::from_iter(named), resource).await?;
-    let may_see = |share: &str| visible.binary_search_by(|name| name.as_str().cmp(share)).is_ok();
+    let visible = allowed_shares(caller, named).await?;
+    let may_see = |share: &str| visible.contains(share);
     activity.summary.retain(|row| may_see(&row.share));
     activity.records.retain(|record| record.share.as_deref().is_some_and(may_see));
     Ok(())
@@ -335,11 +356,6 @@ async fn visible_shares(
     let sees_all = may_see_all && visible.len() == n_shares;
     let ids = visible.iter().map(|share| share.id.to_string());
     Ok((!sees_all).then(|| ids.collect()))
-}
-
-fn describe_token(view: &ControlView, recipient: &str) -> Option<String> {
-    let token = view.token(recipient.strip_prefix("token:")?.parse().ok()?).ok()??;
-    Some(token.description).filter(|text| !text.is_empty())
 }
 
 /// Adds a line about the request to its audit record, and returns whether there is one. No secret and no filter. The

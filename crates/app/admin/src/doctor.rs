@@ -71,7 +71,7 @@ async fn run(
     }));
     let profile =
         profile.map_err(AdminError::internal)?.temporary().of_recipient(recipient.is_some());
-    let token_id = bytes_of(admin.new_uuid());
+    let token_id = bytes_of(admin.new_token_id(TOKEN_DESCRIPTION, Some(TOKEN_TTL)));
     let token = CreateToken {
         token_id: token_id.clone(),
         recipient_id: bytes_of(admin.new_uuid()),

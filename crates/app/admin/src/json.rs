@@ -1,10 +1,16 @@
 //! JSON bodies and times as this API writes them.
 
 use crate::error::AdminError;
+use crate::routes::Success;
+use axum::Json;
 use axum::extract::rejection::BytesRejection;
 use axum::extract::{FromRequest, Request};
+use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
+use http::header::ETAG;
+use lakeport_gateway::revision_tag;
 use lakeport_types::TimestampMs;
+use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::marker::PhantomData;
 use time::OffsetDateTime;
@@ -39,6 +45,22 @@ impl<T, S: Send + Sync> FromRequest<S> for Body<T> {
 
     async fn from_request(request: Request, state: &S) -> Result<Self, Self::Rejection> {
         Ok(Self { bytes: Bytes::from_request(request, state).await?, parsed: PhantomData })
+    }
+}
+
+/// The response of a `tagged` route: a body, and the revision of its object as the `ETag`.
+pub(crate) struct Tagged<T> {
+    pub(crate) revision: u64,
+    pub(crate) body: T,
+}
+
+impl<T> Success for Tagged<T> {
+    type Response = T;
+}
+
+impl<T: Serialize> IntoResponse for Tagged<T> {
+    fn into_response(self) -> Response {
+        ([(ETAG, revision_tag(self.revision))], Json(self.body)).into_response()
     }
 }
 

@@ -77,3 +77,4 @@ pub use router::{
     Admin, AdminSettings, ControlVoters, DriveReplacer, DriveSpaces, Suspicion, router,
 };
 pub use shares::discovery::ShareDiscovery;
+pub use shares::state::{StateSummary, watch_table_states};

@@ -5,7 +5,7 @@ use crate::access::effect::{Effect, holders};
 use crate::error::AdminError;
 use crate::request::with_context;
 use axum::response::Response;
-use lakeport_admin_api::{AccessObject, Plan};
+use lakeport_admin_api::{AccessObject, ConfigChange, Plan};
 use lakeport_diagnostics::{Advice, Warning};
 use lakeport_gateway::{Caller, Resource};
 use lakeport_iam::Action;
@@ -37,6 +37,16 @@ pub(crate) fn narrows(line: String) {
     });
 }
 
+/// Adds the comparison of a declaration to the plan, if one is being made.
+pub(crate) fn declared(differences: &[ConfigChange], widens: &[String]) {
+    with_context(|context| {
+        let rehearsal = context.rehearsal.as_mut()?;
+        rehearsal.stated.differences = differences.to_vec();
+        rehearsal.declared_widens = widens.to_vec();
+        Some(())
+    });
+}
+
 /// The commands of one plan so far.
 pub(crate) struct Rehearsal {
     before: ControlView,
@@ -44,16 +54,13 @@ pub(crate) struct Rehearsal {
     changed: Vec<Object>,
     n_commands: usize,
     pub(crate) stated: Plan,
+    declared_widens: Vec<String>,
 }
 
 /// All that a plan takes from the handler's response, which may hold a secret.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct Remarks {
-    /// Only `apply` has it.
-    #[serde(rename = "dryRun")]
-    dry_run: Option<bool>,
-    widens: Vec<String>,
     warnings: Vec<Warning>,
     notes: Vec<String>,
     diagnostics: Vec<lakeport_diagnostics::Diagnostic>,
@@ -69,6 +76,7 @@ impl Rehearsal {
             changed: Vec::new(),
             n_commands: 0,
             stated: Plan::default(),
+            declared_widens: Vec::new(),
         }
     }
 
@@ -104,7 +112,7 @@ impl Rehearsal {
     ) -> Result<Plan, AdminError> {
         // The handler has built it in memory.
         let body = axum::body::to_bytes(response.into_body(), usize::MAX).await.unwrap_or_default();
-        let Remarks { dry_run, mut widens, warnings, notes, diagnostics, schemas, checks } =
+        let Remarks { warnings, notes, diagnostics, schemas, checks } =
             serde_json::from_slice(&body).unwrap_or_default();
         let mut plan = Plan { warnings, notes, diagnostics, ..self.stated.clone() };
         for schema in schemas {
@@ -158,9 +166,10 @@ impl Rehearsal {
             }
             tokio::task::yield_now().await;
         }
-        // Only `apply` knows of a table that it removes and that a source will discover.
+        // Only a declaration's comparison knows of a table that it removes and that a source will discover.
+        let mut widens = self.declared_widens;
         let known: BTreeSet<&String> = plan.widens.iter().collect();
-        widens.retain(|line| dry_run.is_some() && !known.contains(line));
+        widens.retain(|line| !known.contains(line));
         plan.widens.extend(widens);
         plan.affected.extend(named);
         plan.affected

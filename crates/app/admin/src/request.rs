@@ -14,7 +14,7 @@ use axum::extract::{FromRequestParts, RawPathParams, Request};
 use axum::response::{IntoResponse, Response};
 use futures::future::BoxFuture;
 use http::{Method, StatusCode};
-use lakeport_admin_api::{CONFIRM_HEADER, CONFIRMATION_REQUIRED, PLANNED_ROUTES};
+use lakeport_admin_api::{CONFIRM_HEADER, CONFIRMATION_REQUIRED};
 use lakeport_gateway::{Caller, Gateway, required_revision};
 use lakeport_metadata::control::edits::Object;
 use lakeport_metadata::control::limits::COMMAND_BYTES_MAX;
@@ -87,6 +87,9 @@ pub(crate) fn wait_for_cluster_at_end() {
 #[derive(Clone)]
 pub(crate) struct Change {
     pub(crate) path: &'static str,
+    /// Whether the route has a plan.
+    pub(crate) is_planned: bool,
+    /// Whether this request asks for it.
     pub(crate) is_plan: bool,
     pub(crate) handler: Handler,
 }
@@ -98,7 +101,7 @@ impl Change {
         caller: Caller,
         request: Request,
     ) -> Result<Response, AdminError> {
-        if self.is_plan && !PLANNED_ROUTES.contains(&self.path) {
+        if self.is_plan && !self.is_planned {
             let message = format!("{} {} can't be planned", request.method(), self.path);
             return Err(AdminError::new(ErrorClass::InvalidInput, "NotPlannable", message));
         }
@@ -109,7 +112,7 @@ impl Change {
         let required = required_revision(&parts.headers).map_err(AdminError::invalid)?;
         // A POST creates something below its target.
         let required = required.filter(|revision| *revision != 0 || parts.method != Method::POST);
-        if required.is_some() && target.is_none() && PLANNED_ROUTES.contains(&self.path) {
+        if required.is_some() && target.is_none() && self.is_planned {
             return Err(AdminError::invalid(format!("{} has no revision for if-match", self.path)));
         }
         let rehearsal = if self.is_plan {

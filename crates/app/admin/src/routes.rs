@@ -1,6 +1,7 @@
 //! Binds handlers to routes. The OpenAPI document lists exactly the routes that were bound, and a handler whose bodies
 //! differ from its route's does not compile.
 
+use crate::condition::Target;
 use crate::error::{AdminError, auth_error};
 use crate::json::Body;
 use crate::request::{self, Change};
@@ -10,7 +11,7 @@ use axum::handler::Handler;
 use axum::routing::MethodFilter;
 use axum::{Json, Router};
 use http::{HeaderMap, StatusCode};
-use lakeport_admin_api::{BASE, Document, Method, PLAN_BASE, PLANNED_ROUTES, Payload, Route};
+use lakeport_admin_api::{BASE, Document, Method, PLAN_BASE, Payload, Route};
 use lakeport_gateway::{Caller, Gateway, Proof, Resource};
 use lakeport_iam::Action;
 use std::sync::Arc;
@@ -51,10 +52,10 @@ impl Routes {
             Method::Patch => MethodFilter::PATCH,
             Method::Delete => MethodFilter::DELETE,
         };
-        self.document.add(route);
+        self.document.add(route, Target::of(route.path, "").is_some());
         let handler: request::Handler =
             Arc::new(move |request, admin| Box::pin(handler.clone().call(request, admin)));
-        self.bind(method, route.path, route.action, handler)
+        self.bind(method, route.path, route.action, route.is_planned, handler)
     }
 
     /// A route that is not a `GET` is also served below [`PLAN_BASE`].
@@ -63,6 +64,7 @@ impl Routes {
         method: MethodFilter,
         path: &'static str,
         action: Action,
+        is_planned: bool,
         handler: request::Handler,
     ) -> Self {
         if method == MethodFilter::GET {
@@ -71,11 +73,9 @@ impl Routes {
             self.served = self.served.on(method, &format!("{BASE}{path}"), action, get);
             return self;
         }
-        if PLANNED_ROUTES.contains(&path) {
-            self.document.add_plan(path);
-        }
         for base in [BASE, PLAN_BASE] {
-            let change = Change { path, is_plan: base == PLAN_BASE, handler: Arc::clone(&handler) };
+            let is_plan = base == PLAN_BASE;
+            let change = Change { path, is_planned, is_plan, handler: Arc::clone(&handler) };
             let serve = move |State(admin): State<Admin>, caller: Caller, request: HttpRequest| {
                 change.serve(admin, caller, request)
             };

@@ -14,6 +14,7 @@ use bytes::Bytes;
 use http::StatusCode;
 use lakeport_admin_api::{self as api, TokenChange, TokenIssued, TokenList, TokenView};
 use lakeport_diagnostics::Code;
+use lakeport_doctor::{TOKEN_DESCRIPTION, TOKEN_TTL};
 use lakeport_gateway::{Caller, Resource, audit, issue_token};
 use lakeport_metadata::Freshness;
 use lakeport_metadata::control::{ControlView, Token};
@@ -35,6 +36,16 @@ pub(crate) fn routes(routes: Routes) -> Routes {
         .on(&api::GET_TOKEN, get)
         .on(&api::UPDATE_TOKEN, update)
         .on(&api::DELETE_TOKEN, remove)
+}
+
+impl Admin {
+    /// The ID of a new token. That of the doctor's temporary token is marked, so that its requests are no usage.
+    pub(crate) fn new_token_id(&self, description: &str, ttl: Option<Duration>) -> Uuid {
+        let is_doctors =
+            description == TOKEN_DESCRIPTION && ttl.is_some_and(|ttl| ttl <= TOKEN_TTL);
+        let id = self.new_uuid();
+        if is_doctors { audit::doctor_token_id(id) } else { id }
+    }
 }
 
 /// The lifetime of a new token with a secret. `inherited` is that of the token which it replaces.
@@ -70,7 +81,7 @@ async fn create(
     may_read_share(&caller, &view, &share).await?;
     let ttl = within_maximum(&view, ttl, None)?;
     let issued = issue_token(admin.gateway.random().as_ref());
-    let id = admin.new_uuid();
+    let id = admin.new_token_id(&request.description, ttl);
     audit::detail(&format_args!("token={id}"));
     let token = CreateToken {
         token_id: bytes_of(id),

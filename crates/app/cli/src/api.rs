@@ -162,10 +162,7 @@ impl Api {
         if !is_lookup {
             let path = route.plan_path_with(params);
             basis = Box::pin(self.before_change(route.method, path.clone(), &body, basis)).await?;
-            if (shows_narrowings || shows_widenings)
-                && self.out.is_some()
-                && api::PLANNED_ROUTES.contains(&route.path)
-            {
+            if (shows_narrowings || shows_widenings) && self.out.is_some() && route.is_planned {
                 let plan = Box::pin(self.send_plan(route.method, path, body.clone(), basis)).await;
                 effect = match plan {
                     Err(error @ ClientError::Network { .. }) => return Err(error),

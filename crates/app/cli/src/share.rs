@@ -6,10 +6,11 @@ pub(crate) mod names;
 mod options;
 pub(crate) mod preview;
 mod reattach;
+pub(crate) mod states;
 
 use crate::Task;
 use crate::admin::audit::activity;
-use crate::share_text::{check_lines, info_text, name_warnings, removed_lines};
+use crate::share_text::{check_lines, info_text, name_warnings};
 use crate::table_path::to_spec;
 use crate::table_spec::{Spec, parse_add, parse_names, parse_spec};
 use crate::target::{AliasArg, ShareArg, parse_alias, parse_share};
@@ -68,7 +69,7 @@ enum Verb {
     Publish(ShareArg),
     /// Print the schema and the first rows that a recipient gets
     Preview(preview::PreviewArgs),
-    /// Show a share with its schemas and tables
+    /// Show a share with its schemas and tables, their states, and how to repair them
     #[command(
         visible_alias = "show",
         override_usage = "lakeport share info ALIAS/SHARE",
@@ -78,7 +79,7 @@ enum Verb {
     /// Delete the rewritten files of a table now, and its deleted files that shares retain; the
     /// next query rewrites what it needs
     EraseCopies(copies::EraseArgs),
-    /// List shares
+    /// List shares, with the states of their tables
     #[command(
         visible_alias = "ls",
         before_help = "Examples:\n  lakeport share list here\n  lakeport share list here --json"
@@ -139,7 +140,8 @@ struct CreateArgs {
   lakeport share update here/sales --rule --row-filter \"region = 'emea'\"
   lakeport share update here/sales --add emea:s3://analytics/currencies --exempt on
   lakeport share update here/sales --remove emea.orders,emea.returns
-  lakeport share update here/sales --table emea.customers --history on",
+  lakeport share update here/sales --table emea.customers --history on
+  lakeport share update here/sales --notice \"The column fax goes away on 1 March\"",
     after_help = TABLE_SPECS
 )]
 struct UpdateArgs {
@@ -175,6 +177,9 @@ struct UpdateArgs {
     /// A new description; "" clears it
     #[arg(long, value_name = "TEXT")]
     description: Option<String>,
+    /// Text that recipients see in the portal, such as the date of a coming change; "" clears it
+    #[arg(long, value_name = "TEXT")]
+    notice: Option<String>,
     /// Tables to apply the table options to, besides the added ones; also as SCHEMA.TABLE, or SCHEMA/* for a whole schema (repeatable). Without
     /// --table and --add, the options apply to the whole share
     #[arg(long, value_name = "SCHEMA/TABLE", conflicts_with = "rule")]
@@ -196,13 +201,13 @@ pub fn run(args: ShareArgs, context: &Context) -> Task<'_> {
                 let name = args.parse("table share sync ALIAS/SHARE")?;
                 let store = context.api(&name.alias)?;
                 let share = store.call(&api::SYNC_SHARE, [&name.share], &()).await?;
-                done(&share, &format!("has {} tables", n_tables(&share)), context)
+                done(&name.alias, &share, &format!("has {} tables", n_tables(&share)), context)
             }
             Verb::Publish(args) => {
                 let name = args.parse("table share publish ALIAS/SHARE")?;
                 let share =
                     context.api(&name.alias)?.call(&api::PUBLISH_SHARE, [&name.share], &()).await?;
-                done(&share, "published", context)
+                done(&name.alias, &share, "published", context)
             }
             Verb::Preview(args) => preview::run(args, context).await,
             Verb::Info(args) => {
@@ -227,7 +232,7 @@ pub fn run(args: ShareArgs, context: &Context) -> Task<'_> {
                 }
                 context.out.result("Share", &object, || text)?;
                 share.notes.iter().for_each(|note| context.out.note(note));
-                for line in removed_lines(&name.alias, &share).iter().chain(&share.warnings) {
+                for line in &states::warnings(&name.alias, &share) {
                     context.out.warning(line);
                 }
                 Ok(())
@@ -288,7 +293,7 @@ async fn create(mut args: CreateArgs, context: &Context) -> Result<(), ClientErr
         ..ShareView::default()
     };
     let share = store.call(&api::CREATE_SHARE, [], &request).await?;
-    done(&share, "created", context)
+    done(&name.alias, &share, "created", context)
 }
 
 async fn update(mut args: UpdateArgs, context: &Context) -> Result<(), ClientError> {
@@ -332,13 +337,14 @@ async fn update(mut args: UpdateArgs, context: &Context) -> Result<(), ClientErr
         }
     }
     let share = store.call(&api::UPDATE_SHARE, [&name.share], &change).await?;
-    done(&share, "updated", context)
+    done(&name.alias, &share, "updated", context)
 }
 
 /// Builds the request of `share update`. The options of added tables go in `alter`, like those of the other tables.
 fn change_of(args: UpdateArgs) -> Result<ShareChange, ClientError> {
     let mut change = ShareChange {
         description: args.description,
+        notice: args.notice,
         prune_before_copy: args.prune_before_copy,
         publish: args.publish,
         adopt: args.adopt,
@@ -425,12 +431,13 @@ fn options_without_table() -> ClientError {
 
 async fn list(alias: &str, context: &Context) -> Result<(), ClientError> {
     let list = context.api(alias)?.get(&api::LIST_SHARES, []).await?;
-    let headings = ["SHARE", "SCHEMAS", "TABLES", "CREATED", "DESCRIPTION"];
+    let headings = ["SHARE", "SCHEMAS", "TABLES", "STATE", "CREATED", "DESCRIPTION"];
     context.out.list("Share", &list.shares, &headings, |share| {
         vec![
             share.name.clone(),
             share.schemas.len().to_string(),
             n_tables(share).to_string(),
+            states::summary(share),
             share.created_at.clone(),
             share.description.clone(),
         ]
@@ -439,15 +446,7 @@ async fn list(alias: &str, context: &Context) -> Result<(), ClientError> {
         for warning in &share.warnings {
             context.out.warning(warning);
         }
-        let mut tables = share.schemas.iter().flat_map(|schema| &schema.tables);
-        if tables.any(|table| table.removed) {
-            context.out.warn(Advice::TableNotShared, format!(
-                "tables of share '{name}' were removed from the catalog: `lakeport table share info \
-                 {alias}/{quoted}` shows how to fix it",
-                name = share.name,
-                quoted = lakeport_diagnostics::shell_word(&share.name)
-            ));
-        }
+        states::pointer(alias, share).iter().for_each(|warning| context.out.warning(warning));
     }
     Ok(())
 }
@@ -457,7 +456,7 @@ fn n_tables(share: &ShareView) -> usize {
 }
 
 /// Prints a changed share. Its checks go to stderr, so that they are seen also where stdout goes to a program.
-fn done(share: &ShareView, what: &str, context: &Context) -> Result<(), ClientError> {
+fn done(alias: &str, share: &ShareView, what: &str, context: &Context) -> Result<(), ClientError> {
     for check in &share.checks {
         let (line, warnings) = check_lines(share, check);
         context.out.note(&line);
@@ -476,7 +475,7 @@ fn done(share: &ShareView, what: &str, context: &Context) -> Result<(), ClientEr
             );
         }
     }
-    for warning in name_warnings(share).iter().chain(&share.warnings) {
+    for warning in name_warnings(share).iter().chain(&states::warnings(alias, share)) {
         context.out.warning(warning);
     }
     context.out.widens(&share.widens);

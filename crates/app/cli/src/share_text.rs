@@ -1,16 +1,19 @@
 //! Shares and the checks of their tables as text. Words and order are AIStor's, so that what
 //! people know, and what scripts look for, stays true.
 
+use crate::share::states;
 use lakeport_admin_api::{
     SchemaView, ShareView, TableCheckView, TableOptionsView, TableRef, TableView, name_warning,
 };
-use lakeport_diagnostics::{Advice, Warning, shell_word};
+use lakeport_diagnostics::Warning;
+use std::collections::BTreeMap;
 
 pub(crate) fn info_text(share: &ShareView) -> String {
     let mut lines = vec![format!("Share: {}", share.name), format!("ID: {}", share.id)];
     if !share.description.is_empty() {
         lines.push(format!("Description: {}", share.description));
     }
+    lines.extend(share.notice.iter().map(|text| format!("Notice: {text}")));
     lines.extend(share.publish.iter().map(|mode| format!("Publish: {mode}")));
     lines.extend(
         (share.prune_before_copy == Some(true)).then(|| "Prune before copy: on".to_owned()),
@@ -52,6 +55,8 @@ type Fields = Vec<(&'static str, String)>;
 /// The source, tables and volumes of a schema, each with a title.
 fn entries(share: &ShareView, schema: &SchemaView) -> Vec<(String, Fields)> {
     let mut entries = Vec::new();
+    let states = share.table_states.iter().filter(|state| state.schema == schema.name);
+    let states: BTreeMap<_, _> = states.map(|state| (state.table.as_str(), state)).collect();
     if let Some(source) = &schema.source {
         let mut fields = Fields::new();
         fields.extend(source.delta.clone().map(|url| ("Prefix", url)));
@@ -78,8 +83,6 @@ fn entries(share: &ShareView, schema: &SchemaView) -> Vec<(String, Fields)> {
             fields.push(("Base table", format!("{}.{}", view.namespace, view.table)));
             fields.push(("View columns", view.columns.join(", ")));
             fields.extend(view.row_filter.clone().map(|filter| ("View filter", filter)));
-            let waiting = view.pending.clone().filter(|_| table.closed.is_none());
-            fields.extend(waiting.map(|change| ("Waiting for approval", change)));
         }
         if !is_plain(table) {
             fields.extend(option_fields(&table.options));
@@ -96,10 +99,9 @@ fn entries(share: &ShareView, schema: &SchemaView) -> Vec<(String, Fields)> {
                 if table.is_declared() { "yes, with options of its own" } else { "yes" }.to_owned(),
             ));
         }
-        fields.extend(table.closed.clone().map(|why| ("Closed", why)));
-        if table.removed {
-            fields.push(("Removed", "recipients can't read it".to_owned()));
-        }
+        fields.extend(
+            states.get(table.name.as_str()).into_iter().flat_map(|own| states::fields(own)),
+        );
         entries.push((format!("{} [{kind}]", table.name), fields));
     }
     for volume in &schema.volumes {
@@ -176,30 +178,6 @@ fn described(table: &TableView) -> (&str, Vec<(&'static str, &str)>) {
     }
 }
 
-/// What to do about tables of a share that were removed from the catalog.
-pub(crate) fn removed_lines(alias: &str, share: &ShareView) -> Vec<Warning> {
-    let tables = share.schemas.iter().flat_map(|schema| {
-        let tables = schema
-            .tables
-            .iter()
-            .filter(|table| table.removed && !table.discovered && table.options.by_name.is_none());
-        tables.map(move |table| (&schema.name, table))
-    });
-    let line = |(schema, table): (&String, &TableView)| {
-        let name = &table.name;
-        // Otherwise the name would be read as an option.
-        let separator = if schema.starts_with('-') { '=' } else { ' ' };
-        format!(
-            "{schema}.{name} was removed from the catalog. To share the table that now has this name, with the same \
-             restrictions:\n  lakeport share update {} --reattach{separator}{}\n\
-             To only remove it from the share, write --remove for --reattach.",
-            shell_word(&format!("{alias}/{}", share.name)),
-            shell_word(&format!("{schema}/{name}"))
-        )
-    };
-    tables.map(|table| Warning::new(Advice::TableNotShared, line(table))).collect()
-}
-
 /// What the check of a table found, and its warnings.
 pub(crate) fn check_lines(share: &ShareView, check: &TableCheckView) -> (String, Vec<Warning>) {
     let readers = readers(check);
@@ -262,6 +240,7 @@ fn is_iceberg(share: &ShareView, name: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use lakeport_diagnostics::Advice;
 
     fn table(name: &str, source: TableRef) -> TableView {
         TableView::new(name, source)
@@ -340,17 +319,14 @@ mod tests {
 
     #[test]
     fn a_table_that_was_removed() {
-        let gone = TableView { removed: true, ..customer() };
-        let share = share("", vec![schema("tpch", vec![orders(), gone])]);
+        let condition = serde_json::json!({ "state": "closed", "cause": "TableDropped", "message": "it is gone" });
+        let state = serde_json::json!({ "schema": "tpch", "table": "customer", "state": "closed",
+            "since": "2026-01-26T00:00:00Z", "conditions": [condition] });
+        let mut share = share("", vec![schema("tpch", vec![orders(), customer()])]);
+        share.table_states.push(serde_json::from_value(state).unwrap());
         let text = info_text(&share);
-        assert!(text.ends_with("Removed: recipients can't read it"), "{text}");
-        let warnings = removed_lines("here", &share);
-        let lines = Vec::from_iter(warnings.iter().map(|warning| warning.message()));
-        insta::assert_snapshot!(lines.join("\n"), @r#"
-        tpch.customer was removed from the catalog. To share the table that now has this name, with the same restrictions:
-          lakeport share update here/test --reattach tpch/customer
-        To only remove it from the share, write --remove for --reattach.
-        "#);
+        let expected = "      State: closed since 2026-01-26T00:00:00Z\n      Removed: it is gone";
+        assert!(text.ends_with(expected), "{text}");
     }
 
     #[test]

@@ -11,7 +11,7 @@ use lakeport_audit::Audit;
 use lakeport_cluster::ClusterNode;
 use lakeport_drive::DriveState;
 use lakeport_gateway::Gateway;
-use lakeport_jobs::{Failure, Job, JobSet};
+use lakeport_jobs::{Failure, Gauges, Job, JobSet};
 use lakeport_metadata::control::ClusterMap;
 use lakeport_metadata::{Freshness, Plane};
 use lakeport_proto::control::{DriveState as MapState, NodeState};
@@ -63,6 +63,8 @@ struct Observed {
     /// The end of the previous round's observation, unless that round failed before it.
     at: Option<Instant>,
     rest: Duration,
+    /// The reasons of the last decision.
+    waits: Vec<Wait>,
 }
 
 impl AutoRebuild {
@@ -74,6 +76,8 @@ impl AutoRebuild {
         let mut observed = Observed::default();
         loop {
             job.round(Box::pin(self.round(&mut observed))).await;
+            let node = Arc::clone(&self.node);
+            job.report_while(waiting(&observed.waits), move || node.leads(Plane::Control));
             job.pause(EVERY + std::mem::take(&mut observed.rest)).await;
         }
     }
@@ -83,7 +87,6 @@ impl AutoRebuild {
         let leads = self.node.leads(Plane::Control);
         if !leads {
             *observed = Observed::default();
-            set_waiting(&[]);
         }
         let (rules, map) = self.read(Freshness::Confirmed).await?;
         *self.health.rebuilds.local.write() = [rules.notices(), given_up_notices(&map)].concat();
@@ -97,7 +100,6 @@ impl AutoRebuild {
         });
         let notices = if is_calm {
             *observed = Observed::default();
-            set_waiting(&[]);
             Vec::new()
         } else if leads {
             self.lead(&map, observed, previous).await?
@@ -153,7 +155,7 @@ impl AutoRebuild {
         })
         .await?;
         observed.rest = (now.elapsed() * REST_FACTOR).min(REST_MAX);
-        set_waiting(&decision.waits);
+        observed.waits = decision.waits;
         for step in decision.steps {
             if self.node.leads(Plane::Control)
                 && step.execute(&map, &self.gateway, &self.audit).await?
@@ -199,9 +201,11 @@ impl AutoRebuild {
     }
 }
 
-fn set_waiting(waits: &[Wait]) {
+fn waiting(waits: &[Wait]) -> Gauges {
+    let mut gauges = Gauges::default();
     for (reason, name) in Wait::ALL {
         let count = waits.iter().filter(|wait| **wait == reason).count();
-        metrics::gauge!("lakeport_auto_rebuild_waiting", "reason" => name).set(count as f64);
+        gauges.set("lakeport_auto_rebuild_waiting", &[("reason", name)], count as f64);
     }
+    gauges
 }

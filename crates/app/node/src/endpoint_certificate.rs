@@ -15,9 +15,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How soon a changed setting is noticed, and a failed check is repeated.
+/// How soon a changed setting or an unreachable endpoint is noticed, and a failed check is repeated.
 const POLL_EVERY: Duration = Duration::from_secs(10);
-/// How soon an alert ends after a renewal.
+/// The pause between two full checks, which also call each holder. An alert ends that soon after a renewal.
 const CHECK_EVERY: Duration = Duration::from_mins(1);
 
 #[derive(PartialEq, Eq)]
@@ -60,8 +60,8 @@ impl Target {
         Ok(Some(HolderHosts { endpoint: self.endpoint.clone(), nodes: self.holders.clone() }))
     }
 
-    async fn check(&self) -> Outcome {
-        match ServedCertificate::fetch(&self.server_name, &self.address).await {
+    async fn check(&self, fetched: Result<ServedCertificate, String>) -> Outcome {
+        match fetched {
             Ok(certificate) => Outcome {
                 expiry: certificate.expiry(),
                 holder_hosts: self.holder_hosts(&certificate).await,
@@ -88,11 +88,11 @@ struct Outcome {
 impl Outcome {
     const UNCHECKED: Self = Self { expiry: Ok(0), holder_hosts: Ok(None) };
 
-    /// Passes it to the gateway and the metrics. The last known expiry stays while the endpoint is unreachable.
+    /// Passes it to the gateway and the metrics. A node that can't reach the endpoint reports no expiry, since it would
+    /// miss a renewal.
     fn publish(&self, gateway: &Gateway) {
-        if let Ok(end) = self.expiry {
-            metrics::gauge!("lakeport_public_certificate_expiry_timestamp_seconds", "source" => "endpoint").set(end as f64);
-        }
+        let end = self.expiry.clone().unwrap_or(0);
+        metrics::gauge!("lakeport_public_certificate_expiry_timestamp_seconds", "source" => "endpoint").set(end as f64);
         let has_failed = self.expiry.is_err();
         metrics::gauge!("lakeport_public_certificate_check_failed").set(u8::from(has_failed));
         let hosts = self.holder_hosts.clone().ok().flatten();
@@ -134,13 +134,17 @@ pub(crate) async fn watch(gateway: Arc<Gateway>, job: Job) {
                 (target, due, last) = (current, Instant::now(), Outcome::UNCHECKED);
                 last.publish(&gateway);
             }
-            if let Some(target) = target.as_ref().filter(|_| due <= Instant::now()) {
-                let outcome = Box::pin(target.check()).await;
+            let Some(target) = &target else {
+                return Ok(());
+            };
+            let fetched =
+                Box::pin(ServedCertificate::fetch(&target.server_name, &target.address)).await;
+            if fetched.is_err() || due <= Instant::now() {
+                let outcome = Box::pin(target.check(fetched)).await;
                 outcome.log_new_failures(&last, &target.address);
                 outcome.publish(&gateway);
-                if outcome.expiry.is_ok() && outcome.holder_hosts.is_ok() {
-                    due = Instant::now() + CHECK_EVERY;
-                }
+                let is_good = outcome.expiry.is_ok() && outcome.holder_hosts.is_ok();
+                due = Instant::now() + if is_good { CHECK_EVERY } else { Duration::ZERO };
                 last = outcome;
             }
             Ok(())

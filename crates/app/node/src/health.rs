@@ -8,9 +8,10 @@ use crate::held::Held;
 use crate::job_health::JobHealth;
 use async_trait::async_trait;
 use futures::FutureExt;
+use lakeport_admin::rebuild::replacement_advice;
 use lakeport_admin::{
-    Behind, Disks, GroupStatuses, HealBacklog, HealthSummary, RecoveredVoters, Suspicion,
-    against_stopping, against_stopping_zone,
+    Behind, Disks, GroupStatuses, HealBacklog, HealthSummary, RecoveredVoters, StateSummary,
+    Suspicion, against_stopping, against_stopping_zone,
 };
 use lakeport_cluster::{ClusterNode, Readiness};
 use lakeport_diagnostics::Warning;
@@ -25,7 +26,7 @@ use lakeport_proto::control;
 use lakeport_rpc::Peers;
 use lakeport_shard::{DriveStatus, ShardStore};
 use lakeport_types::{DriveId, NodeId, Zone};
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -55,10 +56,14 @@ pub(crate) struct NodeHealth {
     behind: RwLock<Held<Behind>>,
     recovered_voters: RwLock<RecoveredVoters>,
     health_cache: HealthCache,
+    /// The states of the shared tables, with the revision of control state that they are from.
+    table_states: Mutex<(u64, Arc<StateSummary>)>,
     draining: AtomicBool,
     pub(crate) jobs: JobHealth,
     pub(crate) rebuilds: crate::auto_rebuild::Notices,
     pub(crate) backup_notices: Arc<RwLock<Vec<String>>>,
+    /// Set while the latest backup has failed.
+    pub(crate) backup_problem: Arc<RwLock<Option<String>>>,
     pub(crate) layout_notices: Arc<RwLock<Vec<String>>>,
     suggestions: RwLock<Vec<Warning>>,
     pub(crate) window_notices: RwLock<Vec<String>>,
@@ -80,6 +85,7 @@ impl NodeHealth {
             jobs: JobHealth::new(node.node(), runner),
             rebuilds: Default::default(),
             backup_notices: Arc::default(),
+            backup_problem: Arc::default(),
             layout_notices: Arc::default(),
             suggestions: RwLock::default(),
             window_notices: RwLock::default(),
@@ -95,6 +101,7 @@ impl NodeHealth {
             behind: RwLock::default(),
             recovered_voters: RwLock::default(),
             health_cache: HealthCache::default(),
+            table_states: Mutex::default(),
             draining: AtomicBool::new(false),
         })
     }
@@ -106,11 +113,24 @@ impl NodeHealth {
 
     /// The confirmed map, or the drive watch's if that would take waiting. The watch polls, so it may not have seen what
     /// an operator has just changed through this node. `None` until its first round.
-    fn current_map(&self) -> Option<Arc<ClusterMap>> {
+    pub(crate) fn current_map(&self) -> Option<Arc<ClusterMap>> {
         let watched = self.map.read().clone()?;
         let metadata = self.node.client();
         let view = metadata.control(Freshness::Confirmed).now_or_never();
         Some(view.and_then(|view| view.ok()?.map().ok()?).unwrap_or(watched))
+    }
+
+    /// The states of the shared tables. They are the last known ones while control state is not confirmed.
+    pub(crate) fn table_states(&self) -> Arc<StateSummary> {
+        let metadata = self.node.client();
+        let view = metadata.control(Freshness::Confirmed).now_or_never().and_then(Result::ok);
+        let mut known = self.table_states.lock();
+        if let Some(view) = view.filter(|view| view.revision() > known.0)
+            && let Ok(states) = StateSummary::of(&view)
+        {
+            *known = (view.revision(), Arc::new(states));
+        }
+        Arc::clone(&known.1)
     }
 
     pub(crate) fn leaders(&self) -> &Arc<Leaders> {
@@ -147,6 +167,7 @@ impl NodeHealth {
     fn notices(&self) -> Vec<String> {
         [
             self.rebuilds.all(),
+            self.table_states().notices(),
             self.layout_notices.read().clone(),
             self.backup_notices.read().clone(),
             Vec::from_iter(self.space_notice.read().clone()),
@@ -421,6 +442,18 @@ fn silent_nodes(map: &ClusterMap) -> impl Iterator<Item = String> {
     })
 }
 
+/// Describes a drive that has a status other than ok. A failed one is also named by its node and path.
+fn drive_problem(status: &DriveStatus, map: Option<&ClusterMap>) -> String {
+    let id = status.drive;
+    let text = format!("drive {id} is {}", describe(&status.state));
+    match (&status.state, map.and_then(|map| map.drives.get(&id))) {
+        (DriveState::Failed { .. }, Some(drive)) => {
+            format!("{text} ({} of node {}); {}", drive.label, drive.node, replacement_advice(id))
+        }
+        _ => text,
+    }
+}
+
 /// Drives that are down although their nodes are up, but for `known` ones: of a drive that its node has lost nobody else
 /// tells.
 fn lost_drives(map: &ClusterMap, known: &BTreeSet<DriveId>) -> Vec<String> {
@@ -436,7 +469,7 @@ fn lost_drives(map: &ClusterMap, known: &BTreeSet<DriveId>) -> Vec<String> {
     let lost = lost.map(|drive| {
         let text =
             format!("drive {} of node {} is down: {}", drive.label, drive.node, drive.reason);
-        text.trim_end_matches(": ").to_owned()
+        format!("{}; {}", text.trim_end_matches(": "), replacement_advice(drive.id))
     });
     lost.collect()
 }
@@ -477,7 +510,7 @@ impl Health for NodeHealth {
         }
         for drive in &drives {
             if !matches!(drive.state, DriveState::Ok) {
-                reasons.push(format!("drive {} is {}", drive.drive, describe(&drive.state)));
+                reasons.push(drive_problem(drive, map.as_deref()));
             }
         }
         reasons.extend(map.iter().flat_map(|map| silent_nodes(map)));
@@ -492,6 +525,8 @@ impl Health for NodeHealth {
             reasons.push("writes fail: too many drives are full or do not respond".to_owned());
         }
         reasons.extend(self.kms.problems());
+        reasons.extend(self.backup_problem.read().clone());
+        reasons.extend(self.table_states().problems());
         reasons.extend(self.jobs.problems());
         for (kind, n) in [
             ("drive", left.map(|t| t.drives)),

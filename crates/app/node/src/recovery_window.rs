@@ -2,7 +2,7 @@
 //! about windows and about replication.
 
 use crate::health::NodeHealth;
-use lakeport_jobs::{Failure, Job, JobSet};
+use lakeport_jobs::{Failure, Gauges, Job, JobSet};
 use lakeport_lifecycle::Lifecycle;
 use lakeport_metadata::Freshness;
 use lakeport_object::{Retained, TableSearch};
@@ -49,11 +49,6 @@ pub(crate) fn pause_after(began: Instant) -> Duration {
     (began.elapsed() * PAUSE_PER_ROUND).clamp(EVERY, PAUSE_MAX)
 }
 
-fn publish(held: Retained) {
-    metrics::gauge!("lakeport_recovery_window_bytes").set(held.bytes as f64);
-    metrics::gauge!("lakeport_recovery_window_versions").set(held.objects as f64);
-}
-
 impl Windows {
     pub(crate) fn start(
         jobs: &mut JobSet,
@@ -81,15 +76,23 @@ impl Windows {
         let mut last = Progress::default();
         loop {
             let began = Instant::now();
-            job.round(self.expire_once(&mut last)).await;
+            job.round(self.expire_once(&job, &mut last)).await;
             job.idle(job.pause(pause_after(began))).await;
         }
     }
 
-    async fn expire_once(&self, last: &mut Progress) -> Result<(), Failure> {
+    /// Only the leader reports these gauges, so that a sum over the nodes is right.
+    fn report(&self, job: &Job, held: Retained) {
+        let mut gauges = Gauges::default();
+        gauges.set("lakeport_recovery_window_bytes", &[], held.bytes as f64);
+        gauges.set("lakeport_recovery_window_versions", &[], held.objects as f64);
+        let is_leader = Arc::clone(&self.is_leader);
+        job.report_while(gauges, move || is_leader());
+    }
+
+    async fn expire_once(&self, job: &Job, last: &mut Progress) -> Result<(), Failure> {
         if !(self.is_leader)() {
-            // Only the leader reports them, so that a sum over the nodes is right.
-            publish(Retained::default());
+            job.report(Gauges::default());
             *last = Progress::default();
             return Ok(());
         }
@@ -114,7 +117,7 @@ impl Windows {
             }
         }
         if !view.is_restore_pending() {
-            result = result.and(engine.expire_windows().await.map(publish));
+            result = result.and(engine.expire_windows().await.map(|held| self.report(job, held)));
         }
         if !last.has_reported_orphans {
             for (group, row) in engine.orphaned_buckets().await? {

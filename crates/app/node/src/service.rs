@@ -176,7 +176,6 @@ impl Service {
             serve_peers(links, &store, &replacer, &health, &healer, build.clone());
             sharing.join(store.node.node(), &links.peers, &links.services);
         }
-        let metrics = crate::metrics::metrics(&health, &engine, &duties, Arc::clone(setup.clock));
         let console = Console::new(Arc::clone(&gateway), setup.args.console.settings(api_port));
         let node = store.node.node();
         let gate = Arc::clone(&gateway);
@@ -207,6 +206,15 @@ impl Service {
             links.as_deref(),
             &store.node,
             &budgets,
+        );
+        let metrics = crate::metrics::metrics(
+            setup,
+            &store,
+            &health,
+            &engine,
+            &duties,
+            &healer,
+            &maintenance,
         );
         let lifecycle = crate::lifecycle::lifecycle(
             Arc::clone(&catalog_api),
@@ -356,6 +364,7 @@ impl Service {
         self.maintenance.start(&mut jobs);
         self.key_rotation.start_job(&mut jobs);
         self.discovery.start(&mut jobs, is_leader.clone());
+        lakeport_admin::watch_table_states(&mut jobs, &self.sharing, is_leader.clone());
         let ldap = LdapSync::new(Arc::clone(&self.gateway), Arc::new(self.audit.0.clone()));
         ldap.start(&mut jobs, is_leader.clone());
         jobs.spawn("backups", &self.backups, Backups::run);

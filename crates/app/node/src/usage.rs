@@ -1,10 +1,10 @@
 //! Counts the buckets of an earlier release, once. From then on the index keeps their usage with every write.
 //! The same job reports the sum of the retained objects.
 
-use lakeport_jobs::{Failure, JobSet};
+use lakeport_jobs::{Failure, Gauges, Job, JobSet};
 use lakeport_lifecycle::Lifecycle;
 use lakeport_metadata::Freshness;
-use lakeport_object::{Error, Retained};
+use lakeport_object::Error;
 use lakeport_types::{BucketId, BucketName};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -29,7 +29,7 @@ pub(crate) fn start(
             job.allow_long_rounds();
             let mut counted = Counted::new();
             loop {
-                job.round(count(&store, &*is_leader, &mut counted)).await;
+                job.round(count(&job, &store, &is_leader, &mut counted)).await;
                 tokio::time::sleep(EVERY).await;
             }
         },
@@ -37,18 +37,22 @@ pub(crate) fn start(
 }
 
 async fn count(
+    job: &Job,
     store: &Lifecycle,
-    is_leader: &(dyn Fn() -> bool + Send + Sync),
+    is_leader: &Arc<dyn Fn() -> bool + Send + Sync>,
     counted: &mut Counted,
 ) -> Result<(), Failure> {
+    let mut gauges = Gauges::default();
     // Only the leader reports them, so that a sum over the nodes is right.
-    let retained =
-        if is_leader() { store.engine.retained_total().await? } else { Retained::default() };
-    metrics::gauge!("lakeport_retained_bytes").set(retained.bytes as f64);
-    metrics::gauge!("lakeport_retained_objects").set(retained.objects as f64);
     if !is_leader() {
+        job.report(gauges);
         return Ok(());
     }
+    let retained = store.engine.retained_total().await?;
+    gauges.set("lakeport_retained_bytes", &[], retained.bytes as f64);
+    gauges.set("lakeport_retained_objects", &[], retained.objects as f64);
+    let still_leads = Arc::clone(is_leader);
+    job.report_while(gauges, move || still_leads());
     let buckets =
         store.metadata.control(Freshness::Confirmed).await?.buckets("", None, usize::MAX)?;
     let before = std::mem::take(counted);

@@ -197,37 +197,6 @@ pub struct AccessChange {
     pub widens: Vec<String>,
 }
 
-/// The routes that have a [`Plan`]. All others refuse one.
-pub const PLANNED_ROUTES: &[&str] = &[
-    "/buckets/{name}/policy",
-    "/config/{key}",
-    "/identity-providers/{name}",
-    "/keys/{id}",
-    "/keys/{id}/policy",
-    "/keys/{id}/status",
-    "/ldap",
-    "/ldap/policies",
-    "/policies/{name}",
-    "/recipients",
-    "/recipients/{recipient}",
-    "/recipients/{recipient}/grant",
-    "/recipients/{recipient}/revoke",
-    "/recipients/{recipient}/rotate",
-    "/recipients/{recipient}/tokens",
-    "/shares",
-    "/shares/{share}",
-    "/shares/{share}/publish",
-    "/shares/{share}/sync",
-    "/shares/{share}/tokens",
-    "/sharing/apply",
-    "/table-access/grant",
-    "/table-access/revoke",
-    "/tokens/{id}",
-    "/user-groups/{name}",
-    "/users/{name}",
-    "/users/{name}/keys",
-];
-
 /// What a change would do to access.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
@@ -246,6 +215,9 @@ pub struct Plan {
     pub affected: Vec<String>,
     /// The objects before and after, if the caller may read them. New objects will get other IDs.
     pub changes: Vec<AccessChange>,
+    /// How a declaration differs from the store: the `changes` that a declarative request would return.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub differences: Vec<crate::ConfigChange>,
     /// The warnings that the change would return.
     pub warnings: Vec<lakeport_diagnostics::Warning>,
     /// The notes that the change would return.

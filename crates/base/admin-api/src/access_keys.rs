@@ -7,19 +7,19 @@ use utoipa::ToSchema;
 
 routes! {
     /// Create an access key of a user or of `root`; only this response has its secret
-    CREATE_ACCESS_KEY: Post "/users/{name}/keys", CreateAccessKey, AccessKeySpec => AccessKeyIssued;
+    CREATE_ACCESS_KEY: Post "/users/{name}/keys", CreateAccessKey, AccessKeySpec => AccessKeyIssued, planned;
     /// List the access keys of a user or of `root`
     LIST_ACCESS_KEYS: Get "/users/{name}/keys", ListAccessKeys, () => AccessKeyList;
     /// Show an access key with its policy
     GET_ACCESS_KEY: Get "/keys/{id}", ListAccessKeys, () => AccessKey;
     /// Set the policy of an access key; also needs the permissions to create that key
-    PUT_ACCESS_KEY_POLICY: Put "/keys/{id}/policy", UpdateAccessKey, PolicyDocument => ();
+    PUT_ACCESS_KEY_POLICY: Put "/keys/{id}/policy", UpdateAccessKey, PolicyDocument => (), planned;
     /// Remove the policy of an access key; also needs the permissions to create that key
-    DELETE_ACCESS_KEY_POLICY: Delete "/keys/{id}/policy", UpdateAccessKey, () => ();
+    DELETE_ACCESS_KEY_POLICY: Delete "/keys/{id}/policy", UpdateAccessKey, () => (), planned;
     /// Enable or disable an access key
-    SET_ACCESS_KEY_STATUS: Put "/keys/{id}/status", UpdateAccessKey, AccessKeyStatus => ();
+    SET_ACCESS_KEY_STATUS: Put "/keys/{id}/status", UpdateAccessKey, AccessKeyStatus => (), planned;
     /// Remove an access key
-    DELETE_ACCESS_KEY: Delete "/keys/{id}", RemoveAccessKey, () => ();
+    DELETE_ACCESS_KEY: Delete "/keys/{id}", RemoveAccessKey, () => (), planned;
 }
 
 /// An access key to create.
@@ -51,6 +51,7 @@ pub struct AccessKeyIssued {
     /// Access key ID.
     pub access_key: String,
     /// Secret key.
+    #[schema(format = Password)]
     pub secret_key: String,
     /// The user who owns it.
     pub user: String,

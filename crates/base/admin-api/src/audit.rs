@@ -66,6 +66,20 @@ open_enum! {
 }
 
 open_enum! {
+    /// Why a request does not count as a recipient's query.
+    AuditPurpose {
+        /// The owner's `share doctor` made it. It is no usage.
+        Doctor = "doctor",
+        /// It asked for a preview. It is no usage.
+        Preview = "preview",
+        /// It submitted or polled an asynchronous query, and got no files.
+        Pending = "pending",
+        /// It got a page after the first, whose files count.
+        NextPage = "nextPage",
+    }
+}
+
+open_enum! {
     /// What a reader got of a column.
     ColumnExposure {
         /// The record can't tell.
@@ -124,6 +138,12 @@ pub struct AuditRecord {
     /// The ID of the recipient's token.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub token_id: Option<String>,
+    /// The description of a token that has no named recipient.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub token_description: Option<String>,
+    /// Why it does not count as a recipient's query.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub purpose: Option<AuditPurpose>,
     /// Share name.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub share: Option<String>,
@@ -146,6 +166,18 @@ pub struct AuditRecord {
     pub request_id: String,
     /// Bytes of the response body that were handed to the connection.
     pub bytes: u64,
+    /// File lines in the response; absent unless it lists files.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub files_listed: Option<u64>,
+    /// The sum of their sizes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub bytes_listed: Option<u64>,
+    /// The sum of their rows, as far as their statistics have them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rows_listed: Option<u64>,
+    /// File lines whose statistics have no number of rows.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub files_without_row_count: Option<u64>,
     /// Time until the end of the response.
     pub latency_ms: f64,
     /// Time until the response headers.
@@ -220,7 +252,7 @@ pub struct AuditQuery {
     /// A user name or access key ID.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub principal: Option<String>,
-    /// A recipient's name or ID, or a token ID.
+    /// A recipient's name or ID, a token ID, or the description of a share's token.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub recipient: Option<String>,
     /// Share name.
@@ -333,7 +365,7 @@ pub struct AuditReaders {
 pub struct AuditReader {
     /// The name of the user or recipient, or `anonymous`.
     pub reader: String,
-    /// `user`, `recipient` or `anonymous`.
+    /// `user`, `recipient`, `anonymous`, or `doctor` for the owner's checks as that recipient.
     pub reader_type: String,
     /// The table's name or location in the reader's last record.
     pub source: String,
@@ -371,7 +403,7 @@ pub struct ActivityQuery {
     /// Only queries in which this column was visible or masked, or may have been. It needs `source`, `table` or `share`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub column: Option<String>,
-    /// A recipient's name or ID, or a token ID.
+    /// A recipient's name or ID, a token ID, or the description of a share's token.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub recipient: Option<String>,
     /// Earliest time: RFC 3339, a date in UTC, or a duration before now (default: `7d`).
@@ -416,7 +448,7 @@ pub struct Activity {
     pub warnings: Vec<AuditWarning>,
 }
 
-/// What one recipient did with one table.
+/// What one recipient did with one table. The owner's doctor is left out.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ActivityRow {
@@ -443,20 +475,26 @@ pub struct ActivityRow {
     /// As in a record; absent for requests without valid credentials.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub recipient: Option<String>,
-    /// The description of a token that has no named recipient, while it exists.
+    /// The recipient's ID. A later recipient with the same name has another.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub recipient_id: Option<String>,
+    /// Whether the recipient, or the token that has no named recipient, has been removed.
+    #[serde(default)]
+    pub recipient_removed: bool,
+    /// The description of a token that has no named recipient.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub description: Option<String>,
     /// What the recipient should change, if its requests show a known defect of a client. Absent with an interval.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub advice: Option<String>,
-    /// Queries that were answered.
+    /// Queries that were answered, as usage counts them.
     pub queries: u64,
     /// File requests that were answered, whole or in part.
     pub reads: u64,
     /// Different files among them: exact up to 255, and an estimate above that. Absent with an interval.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub files: Option<u64>,
-    /// Requests for the table's version or schema that were answered.
+    /// Other requests that were answered: versions, schemas, previews, later pages and polls.
     pub metadata_requests: u64,
     /// Requests that were denied.
     pub denied: u64,

@@ -74,6 +74,9 @@ pub struct BackupConfig {
     /// The S3 endpoint.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub endpoint: Option<String>,
+    /// The S3 region.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub region: Option<String>,
     /// ID of the backup key.
     pub key_id: String,
     /// Interval of scheduled backups; absent without a schedule.

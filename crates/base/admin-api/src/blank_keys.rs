@@ -1,4 +1,4 @@
-//! Refuses keys without a value in a document for `apply`.
+//! Refuses keys without a value in a declaration of shares or recipients.
 //!
 //! An unset template variable leaves such a key, and reading it as "none" would lift a restriction. Every key needs a
 //! value unless it is listed here, so a key that is added later is covered too.
@@ -11,11 +11,12 @@ use std::fmt;
 
 /// Keys for which no value gives less access, or the same. `tables` needs one next to a `source`, which would share
 /// those tables without their options.
-const MAY_BE_BLANK: [&str; 10] = [
+const MAY_BE_BLANK: [&str; 11] = [
     "delta",
     "description",
     "endpoint",
     "iceberg",
+    "notice",
     "recipients",
     "schemas",
     "shares",

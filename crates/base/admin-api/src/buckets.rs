@@ -11,11 +11,11 @@ routes! {
     /// Show a bucket's quota and usage
     GET_QUOTA: Get "/buckets/{name}/quota", GetBucketQuota, () => Quota;
     /// Set or remove a bucket's quota
-    PUT_QUOTA: Put "/buckets/{name}/quota", SetBucketQuota, QuotaSpec => Quota;
+    PUT_QUOTA: Put "/buckets/{name}/quota", SetBucketQuota, QuotaSpec => Quota, conditional;
     /// Show a bucket's policy with its revision
     GET_BUCKET_POLICY: Get "/buckets/{name}/policy", GetBucketPolicy, () => BucketPolicy;
     /// Set or remove a bucket's policy
-    PUT_BUCKET_POLICY: Put "/buckets/{name}/policy", PutBucketPolicy, BucketPolicySpec => ();
+    PUT_BUCKET_POLICY: Put "/buckets/{name}/policy", PutBucketPolicy, BucketPolicySpec => (), planned;
     /// Create a presigned URL for an object, as a temporary session of the caller
     CREATE_DOWNLOAD_LINK: Post "/buckets/{name}/links", GetObject, DownloadLinkRequest => DownloadLink;
     /// Show what a bucket's lifecycle rules have done

@@ -7,23 +7,23 @@ routes! {
     /// Plan the drain of a node
     PLAN_NODE_DRAIN: Get "/nodes/{id}/drain", ServerInfo, () => LeavePlan;
     /// Drain a node, then remove it
-    DRAIN_NODE: Post "/nodes/{id}/drain", DriveAdmin, LeaveOrder => LeavePlan;
+    DRAIN_NODE: Post "/nodes/{id}/drain", DriveAdmin, LeaveOrder => LeavePlan, conditional;
     /// Plan the rebuild of a lost node
     PLAN_NODE_LOSS: Get "/nodes/{id}/lost", ServerInfo, () => LeavePlan;
     /// Declare a node and its drives permanently lost
-    DECLARE_NODE_LOST: Post "/nodes/{id}/lost", DriveAdmin, LeaveOrder => LeavePlan;
+    DECLARE_NODE_LOST: Post "/nodes/{id}/lost", DriveAdmin, LeaveOrder => LeavePlan, conditional;
     /// Cancel a node drain
-    CANCEL_NODE_DRAIN: Post "/nodes/{id}/keep", DriveAdmin, () => ();
+    CANCEL_NODE_DRAIN: Post "/nodes/{id}/keep", DriveAdmin, () => (), conditional;
     /// Plan the drain of a drive
     PLAN_DRIVE_DRAIN: Get "/drives/{id}/drain", ServerInfo, () => LeavePlan;
     /// Drain a drive
-    DRAIN_DRIVE: Post "/drives/{id}/drain", DriveAdmin, LeaveOrder => LeavePlan;
+    DRAIN_DRIVE: Post "/drives/{id}/drain", DriveAdmin, LeaveOrder => LeavePlan, conditional;
     /// Plan the rebuild of a lost drive
     PLAN_DRIVE_LOSS: Get "/drives/{id}/lost", ServerInfo, () => LeavePlan;
     /// Declare a failed drive lost
-    DECLARE_DRIVE_LOST: Post "/drives/{id}/lost", DriveAdmin, LeaveOrder => LeavePlan;
+    DECLARE_DRIVE_LOST: Post "/drives/{id}/lost", DriveAdmin, LeaveOrder => LeavePlan, conditional;
     /// Cancel a drive drain
-    CANCEL_DRIVE_DRAIN: Post "/drives/{id}/keep", DriveAdmin, () => ();
+    CANCEL_DRIVE_DRAIN: Post "/drives/{id}/keep", DriveAdmin, () => (), conditional;
 }
 
 /// Options for applying a plan.

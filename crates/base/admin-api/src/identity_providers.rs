@@ -10,9 +10,9 @@ routes! {
     /// Show an identity provider
     GET_IDENTITY_PROVIDER: Get "/identity-providers/{name}", ConfigGet, () => IdentityProvider;
     /// Add or update an identity provider, after fetching its discovery document
-    PUT_IDENTITY_PROVIDER: Put "/identity-providers/{name}", ConfigUpdate, IdentityProviderSpec => IdentityProvider;
+    PUT_IDENTITY_PROVIDER: Put "/identity-providers/{name}", ConfigUpdate, IdentityProviderSpec => IdentityProvider, planned;
     /// Remove an identity provider and revoke its credentials
-    DELETE_IDENTITY_PROVIDER: Delete "/identity-providers/{name}", ConfigUpdate, () => ();
+    DELETE_IDENTITY_PROVIDER: Delete "/identity-providers/{name}", ConfigUpdate, () => (), planned;
 }
 
 /// An identity provider to add, or all settings of an existing one.

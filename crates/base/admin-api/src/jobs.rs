@@ -52,9 +52,9 @@ open_enum! {
     JobState {
         /// It is in progress.
         Running = "running",
-        /// It has finished; its counters tell whether problems remain.
+        /// It has finished, and left nothing unhealed. The findings of a verify job are in its census.
         Done = "done",
-        /// It ended with an error and can be started again.
+        /// It ended with an error, or left shards unhealed or objects lost. It can be started again.
         Failed = "failed",
         /// An operator stopped it.
         Stopped = "stopped",

@@ -8,13 +8,13 @@ routes! {
     /// Show the LDAP configuration, without its password
     GET_LDAP: Get "/ldap", ConfigGet, () => LdapDirectory;
     /// Set the LDAP configuration, after testing it against the directory
-    PUT_LDAP: Put "/ldap", ConfigUpdate, LdapSpec => LdapDirectory;
+    PUT_LDAP: Put "/ldap", ConfigUpdate, LdapSpec => LdapDirectory, planned;
     /// Remove the LDAP configuration, which suspends all directory users
-    DELETE_LDAP: Delete "/ldap", ConfigUpdate, () => ();
+    DELETE_LDAP: Delete "/ldap", ConfigUpdate, () => (), planned;
     /// Look a user up in the directory, by user name or DN
     GET_LDAP_USER: Get "/ldap/users/{name}", GetUser, () => LdapUser;
     /// Attach policies to a user or group of the directory, or detach them
-    CHANGE_LDAP_POLICIES: Post "/ldap/policies", AttachPolicy, LdapPolicyChange => LdapPolicies;
+    CHANGE_LDAP_POLICIES: Post "/ldap/policies", AttachPolicy, LdapPolicyChange => LdapPolicies, planned;
     /// Check directory users for up to five seconds; the periodic check covers the rest
     SYNC_LDAP: Post "/ldap/sync", ConfigUpdate, () => ();
 }

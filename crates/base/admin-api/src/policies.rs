@@ -10,9 +10,9 @@ routes! {
     /// Show a policy
     GET_POLICY: Get "/policies/{name}", GetPolicy, () => Policy;
     /// Store a policy document
-    PUT_POLICY: Put "/policies/{name}", CreatePolicy, PolicyDocument => ();
+    PUT_POLICY: Put "/policies/{name}", CreatePolicy, PolicyDocument => (), planned;
     /// Remove an unattached policy
-    DELETE_POLICY: Delete "/policies/{name}", DeletePolicy, () => ();
+    DELETE_POLICY: Delete "/policies/{name}", DeletePolicy, () => (), planned;
     /// Say whether a request would be allowed, and by which statements
     EXPLAIN_ACCESS: Post "/explain", GetPolicy, AccessQuestion => AccessExplanation;
 }

@@ -8,25 +8,25 @@ use utoipa::ToSchema;
 
 routes! {
     /// Create a recipient
-    CREATE_RECIPIENT: Post "/recipients", DeltaSharingCreateRecipient, RecipientSpec => RecipientView;
+    CREATE_RECIPIENT: Post "/recipients", DeltaSharingCreateRecipient, RecipientSpec => RecipientView, planned;
     /// List recipients, without their tokens
     LIST_RECIPIENTS: Get "/recipients", DeltaSharingListRecipients, () => RecipientList;
     /// Show a recipient with its shares and tokens
     GET_RECIPIENT: Get "/recipients/{recipient}", DeltaSharingGetRecipient, () => RecipientView;
     /// Change, suspend or resume a recipient
-    UPDATE_RECIPIENT: Patch "/recipients/{recipient}", DeltaSharingUpdateRecipient, RecipientChange => RecipientView;
+    UPDATE_RECIPIENT: Patch "/recipients/{recipient}", DeltaSharingUpdateRecipient, RecipientChange => RecipientView, planned;
     /// Remove a recipient with its tokens
-    DELETE_RECIPIENT: Delete "/recipients/{recipient}", DeltaSharingDeleteRecipient, () => ();
+    DELETE_RECIPIENT: Delete "/recipients/{recipient}", DeltaSharingDeleteRecipient, () => (), planned;
     /// Grant shares to a recipient
-    GRANT_SHARES: Post "/recipients/{recipient}/grant", DeltaSharingGrantShare, ShareNames => RecipientView;
+    GRANT_SHARES: Post "/recipients/{recipient}/grant", DeltaSharingGrantShare, ShareNames => RecipientView, planned;
     /// Revoke shares from a recipient
-    REVOKE_SHARES: Post "/recipients/{recipient}/revoke", DeltaSharingRevokeShare, ShareNames => RecipientView;
+    REVOKE_SHARES: Post "/recipients/{recipient}/revoke", DeltaSharingRevokeShare, ShareNames => RecipientView, planned;
     /// Create a token of a recipient; only this response has its secret or activation link
-    CREATE_RECIPIENT_TOKEN: Post "/recipients/{recipient}/tokens", DeltaSharingCreateToken, RecipientTokenRequest => RecipientToken;
+    CREATE_RECIPIENT_TOKEN: Post "/recipients/{recipient}/tokens", DeltaSharingCreateToken, RecipientTokenRequest => RecipientToken, planned;
     /// List the tokens of a recipient, without secrets
     LIST_RECIPIENT_TOKENS: Get "/recipients/{recipient}/tokens", DeltaSharingListTokens, () => TokenList;
-    /// Replace a token of a recipient, and let the old one expire after an overlap
-    ROTATE_TOKEN: Post "/recipients/{recipient}/rotate", DeltaSharingCreateToken, TokenRotation => RecipientToken;
+    /// Replace a token of a recipient, and let the old one expire after an overlap; can be repeated after a lost response
+    ROTATE_TOKEN: Post "/recipients/{recipient}/rotate", DeltaSharingCreateToken, TokenRotation => RecipientToken, planned;
 }
 
 /// Rate limits on each node. An absent one is the store's default; 0 is unlimited.
@@ -224,7 +224,7 @@ pub struct TokenRotation {
     /// The token to replace (default: the recipient's only current one).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub token_id: Option<String>,
-    /// How long the old token stays valid at most; `0` ends it now (default: `24h`).
+    /// How long the old token stays valid at most, counted from the use of the link if there is one; `0` ends it now (default: `24h`).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub overlap: Option<String>,
     /// Lifetime of the new token, or its end in RFC 3339 (default: that of the old one).
@@ -257,12 +257,14 @@ pub struct RecipientToken {
     pub expires_at: Option<String>,
     /// The secret of a bearer token; absent with an activation link.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(format = Password)]
     pub token: Option<String>,
     /// The profile file; absent with an activation link. For `oidc` it is a template that the recipient completes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub profile: Option<Profile>,
     /// The one-time link to the profile.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(format = Password)]
     pub activation_url: Option<String>,
     /// When that link expires.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -270,6 +272,9 @@ pub struct RecipientToken {
     /// The token that a rotation replaced, with its new expiry.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub replaced: Option<TokenView>,
+    /// ID of the unused token that an earlier rotation issued, and that this repeat has removed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub superseded: Option<String>,
     /// The address of this request, if it was used because no endpoint is configured.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub guessed_endpoint: Option<String>,

@@ -171,4 +171,44 @@ pub struct TableErasure {
     pub left: Vec<String>,
     /// One for each folder of the table; none in a dry run.
     pub erasures: Vec<Erasure>,
+    /// What it means for each recipient that has the table with its history.
+    #[serde(default)]
+    pub readers: Vec<ErasureReader>,
+    /// The further recipients that must reload, which the caller may not see.
+    #[serde(default)]
+    pub hidden_reloads: u64,
+}
+
+open_enum! {
+    /// Whether a recipient can go on reading a table's changes after an erasure.
+    ErasureOutcome {
+        /// All changes that it has not read stay readable.
+        Continues = "continues",
+        /// It needs erased rows or files, and must read the table again.
+        MustReload = "mustReload",
+        /// The store does not know how far it has read.
+        Unknown = "unknown",
+    }
+}
+
+/// A recipient of a table that is erased. Its versions are the table's own numbers.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct ErasureReader {
+    /// The share's name.
+    pub share: String,
+    /// The table in that share, as `SCHEMA/NAME`.
+    pub table: String,
+    /// The recipient's name. Absent for the share's own tokens.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub recipient: Option<String>,
+    /// Whether it can go on.
+    pub outcome: ErasureOutcome,
+    /// The version after the last one that it was given, if that is known.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub next_version: Option<u64>,
+    /// The first version from which its changes are known to stay readable.
+    pub readable_from: u64,
+    /// Why, for people.
+    pub reason: String,
 }

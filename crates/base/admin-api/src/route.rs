@@ -37,10 +37,34 @@ pub struct Route<Request, Response, const N: usize> {
     pub path: &'static str,
     /// The permission that every caller needs. A handler may require more, depending on the request.
     pub action: Action,
+    /// Whether the same request below [`PLAN_BASE`] returns a [`crate::Plan`]. Other routes refuse that.
+    pub is_planned: bool,
+    /// Whether its handler checks `If-Match` itself. The server does that for most objects.
+    pub(crate) is_conditional: bool,
+    /// Whether its response has the object's revision as an `ETag`.
+    pub(crate) is_tagged: bool,
     /// Name of the constant, from which the operation ID is derived.
     pub(crate) name: &'static str,
     pub(crate) summary: &'static str,
     pub(crate) bodies: PhantomData<fn(Request) -> Response>,
+}
+
+/// The flags of [`routes!`].
+impl<Request, Response, const N: usize> Route<Request, Response, N> {
+    pub(crate) const fn planned(mut self) -> Self {
+        self.is_planned = true;
+        self
+    }
+
+    pub(crate) const fn conditional(mut self) -> Self {
+        self.is_conditional = true;
+        self
+    }
+
+    pub(crate) const fn tagged(mut self) -> Self {
+        self.is_tagged = true;
+        self
+    }
 }
 
 impl<Request: Payload, Response: Payload, const N: usize> Route<Request, Response, N> {
@@ -56,6 +80,21 @@ impl<Request: Payload, Response: Payload, const N: usize> Route<Request, Respons
     /// The path at which the same request returns its [`crate::Plan`].
     pub fn plan_path_with(&self, params: [&str; N]) -> String {
         self.path_with(params).replacen(BASE, PLAN_BASE, 1)
+    }
+
+    /// The same route without the types of its bodies and parameters.
+    pub(crate) fn untyped(&self) -> Route<(), (), 0> {
+        Route {
+            method: self.method,
+            path: self.path,
+            action: self.action,
+            is_planned: self.is_planned,
+            is_conditional: self.is_conditional,
+            is_tagged: self.is_tagged,
+            name: self.name,
+            summary: self.summary,
+            bodies: PhantomData,
+        }
     }
 
     /// Whether the request has a body.
@@ -81,22 +120,25 @@ pub(crate) const fn count_params(path: &str) -> usize {
     count
 }
 
-/// Declares routes as `NAME: Method "/path/{param}", Permission, Request => Response;`. The doc comment is the summary in
-/// the OpenAPI document.
+/// Declares routes as `NAME: Method "/path/{param}", Permission, Request => Response;`. The flags `planned`, `conditional`
+/// and `tagged` may follow the response, after commas. The doc comment is the summary in the OpenAPI document.
 macro_rules! routes {
     ($(
         $(#[doc = $summary:literal])+
-        $name:ident: $method:ident $path:literal, $action:ident, $request:ty => $response:ty;
+        $name:ident: $method:ident $path:literal, $action:ident, $request:ty => $response:ty $(, $flag:ident)*;
     )+) => {$(
         $(#[doc = $summary])+
         pub const $name: $crate::Route<$request, $response, { $crate::route::count_params($path) }> = $crate::Route {
             method: $crate::Method::$method,
             path: $path,
             action: lakeport_iam::Action::$action,
+            is_planned: false,
+            is_conditional: false,
+            is_tagged: false,
             name: stringify!($name),
             summary: concat!($($summary),+),
             bodies: std::marker::PhantomData,
-        };
+        }$(.$flag())*;
     )+};
 }
 

@@ -7,7 +7,7 @@ routes! {
     /// List settings
     LIST_SETTINGS: Get "/config", ConfigGet, () => SettingList;
     /// Set or unset a setting
-    PUT_SETTING: Put "/config/{key}", ConfigUpdate, SettingValue => ();
+    PUT_SETTING: Put "/config/{key}", ConfigUpdate, SettingValue => (), planned;
 }
 
 /// A setting.

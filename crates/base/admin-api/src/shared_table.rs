@@ -30,7 +30,7 @@ pub struct TableView {
     pub declared_options: Option<Box<TableOptionsView>>,
     /// Whether it was added through its schema's source.
     pub discovered: bool,
-    /// Why recipients can't read it, if its schema no longer fits its columns or filters.
+    /// Why no recipient can read it.
     pub closed: Option<String>,
     /// What is shared of its base table, if the source is an Iceberg view.
     pub view: Option<Box<ViewDefinition>>,
@@ -200,7 +200,6 @@ struct TableFields {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     removed: bool,
     #[serde(default, skip_serializing_if = "TableOptionsView::is_empty")]
-    #[schema(inline)]
     options: TableOptionsView,
     /// The options that were set on the table itself, without those of its source and of the share's rule. Only in responses.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -212,11 +211,10 @@ struct TableFields {
     /// Whether it was added through its schema's source.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     discovered: bool,
-    /// Why recipients can't read it, if its schema no longer fits its columns or filters. Only in a single share's details.
+    /// Why no recipient can read it. The share's `tableStates` has all states, with causes and remedies.
     #[serde(skip_serializing_if = "Option::is_none")]
     closed: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(inline)]
     view: Option<ViewDefinition>,
     /// Added to the table's version numbers in what recipients see. It jumps at every break. Only in responses, and absent if 0.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -332,6 +330,10 @@ impl ToSchema for TableView {
     fn name() -> Cow<'static, str> {
         "Table".into()
     }
+
+    fn schemas(schemas: &mut Vec<(String, RefOr<Schema>)>) {
+        TableFields::schemas(schemas);
+    }
 }
 
 // Deriving it would give an `allOf`, where the released document has one object.
@@ -348,7 +350,11 @@ impl PartialSchema for TableChange {
     }
 }
 
-impl ToSchema for TableChange {}
+impl ToSchema for TableChange {
+    fn schemas(schemas: &mut Vec<(String, RefOr<Schema>)>) {
+        TableFields::schemas(schemas);
+    }
+}
 
 #[cfg(test)]
 mod tests {

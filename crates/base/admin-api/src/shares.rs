@@ -1,7 +1,7 @@
 //! Shares, which make tables available over Delta Sharing.
 
 use crate::table_options::{present, present_map};
-use crate::{TableChange, TableOptionsView, TablePreview, TableView};
+use crate::{TableChange, TableOptionsView, TablePreview, TableState, TableView};
 use lakeport_diagnostics::{Diagnostic, Warning};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -9,7 +9,7 @@ use utoipa::ToSchema;
 
 routes! {
     /// Create a share, after checking that its tables are readable
-    CREATE_SHARE: Post "/shares", DeltaSharingCreateShare, ShareView => ShareView;
+    CREATE_SHARE: Post "/shares", DeltaSharingCreateShare, ShareView => ShareView, planned;
     /// List shares
     LIST_SHARES: Get "/shares", DeltaSharingListShares, () => ShareList;
     /// List the shared tables and volumes that have files among some objects of a bucket
@@ -17,15 +17,15 @@ routes! {
     /// Show a share
     GET_SHARE: Get "/shares/{share}", DeltaSharingGetShare, () => ShareView;
     /// Add, remove or alter tables, volumes and sources, or change the description, atomically
-    UPDATE_SHARE: Patch "/shares/{share}", DeltaSharingUpdateShare, ShareChange => ShareView;
+    UPDATE_SHARE: Patch "/shares/{share}", DeltaSharingUpdateShare, ShareChange => ShareView, planned;
     /// Look for new and dropped tables in a share's namespaces and prefixes now
-    SYNC_SHARE: Post "/shares/{share}/sync", DeltaSharingUpdateShare, () => ShareView;
+    SYNC_SHARE: Post "/shares/{share}/sync", DeltaSharingUpdateShare, () => ShareView, planned;
     /// Publish the latest version of every table of a manually published share, atomically
-    PUBLISH_SHARE: Post "/shares/{share}/publish", DeltaSharingUpdateShare, () => ShareView;
+    PUBLISH_SHARE: Post "/shares/{share}/publish", DeltaSharingUpdateShare, () => ShareView, planned;
     /// Show the schema and the first rows of a shared table as a recipient gets them
     PREVIEW_SHARED_TABLE: Post "/shares/{share}/schemas/{schema}/tables/{table}/preview", DeltaSharingGetShare, PreviewRequest => TablePreview;
     /// Remove a share with its tokens
-    DELETE_SHARE: Delete "/shares/{share}", DeltaSharingDeleteShare, () => ();
+    DELETE_SHARE: Delete "/shares/{share}", DeltaSharingDeleteShare, () => (), planned;
     /// Delete the rewritten files of a table's source, for all its shares
     ERASE_COPIES: Delete "/shares/{share}/schemas/{schema}/tables/{table}/copies", DeltaSharingUpdateShare, () => ErasedCopies;
 }
@@ -112,6 +112,15 @@ pub struct ShareView {
     /// Free text.
     #[serde(default)]
     pub description: String,
+    /// Text that recipients see in the portal, of up to 4 KiB.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub notice: Option<String>,
+    /// When the notice was set, in RFC 3339 and UTC; only in responses.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub notice_set_at: Option<String>,
+    /// The tables that are not open, or have a note or column changes; only in responses. All others are open.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub table_states: Vec<TableState>,
     /// When recipients see commits: `immediate` (the default), `manual`, `delay:DURATION` or `ref:BRANCH_OR_TAG`.
     #[serde(
         default,
@@ -129,6 +138,9 @@ pub struct ShareView {
     /// The properties that its filters need of each recipient; only in responses.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub required_properties: Vec<String>,
+    /// Those of them that must have a single value, because a filter compares them without `IN`; only in responses.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub single_valued_properties: Vec<String>,
     /// The version that recipients see of each table that has one, by `SCHEMA.TABLE`; only in the details of a share
     /// that does not publish at once, and in responses to its changes.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -368,6 +380,9 @@ pub struct ShareChange {
     /// A new description; empty clears it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub description: Option<String>,
+    /// A new notice for recipients; empty clears it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub notice: Option<String>,
     /// When recipients see commits: `immediate`, `manual`, `delay:DURATION` or `ref:BRANCH_OR_TAG`.
     #[serde(
         default,
@@ -417,6 +432,9 @@ pub struct ShareChange {
     /// Schemas whose source to remove, with the tables discovered in it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub remove_sources: Vec<String>,
+    /// Empty schemas to remove.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub remove_schemas: Vec<String>,
 }
 
 /// A change of the options of one table, or of all tables and sources of a schema or share.

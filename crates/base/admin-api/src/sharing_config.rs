@@ -1,7 +1,7 @@
-//! The declarative form of shares and recipients, which `lakeport apply` reads and exports. It holds no secret.
+//! The declarative form of shares and recipients, which their `PUT` and `lakeport apply` take. It holds no secret.
 
 use crate::blank_keys::or_default;
-use crate::{RecipientSpec, ShareRuleView, SourceView, TableOptionsView};
+use crate::{RecipientSpec, RecipientView, ShareRuleView, ShareView, SourceView, TableOptionsView};
 use lakeport_diagnostics::Warning;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -10,7 +10,15 @@ routes! {
     /// Export the shares and recipients that the caller may list
     EXPORT_SHARING: Get "/sharing/config", DeltaSharingListShares, () => SharingConfig;
     /// Make shares and recipients match a configuration; each change needs its own permission
-    APPLY_SHARING: Post "/sharing/apply", DeltaSharingListShares, ApplyRequest => ApplyResult;
+    APPLY_SHARING: Post "/sharing/apply", DeltaSharingListShares, ApplyRequest => ApplyResult, planned;
+    /// Show a share as the declaration that its PUT takes
+    GET_SHARE_CONFIG: Get "/shares/{share}/config", DeltaSharingListShares, () => ShareConfig, tagged;
+    /// Create a share or make it match a declaration, atomically; a change needs its own permission
+    PUT_SHARE: Put "/shares/{share}", DeltaSharingListShares, ShareConfig => ShareApplied, planned;
+    /// Show a recipient as the declaration that its PUT takes
+    GET_RECIPIENT_CONFIG: Get "/recipients/{recipient}/config", DeltaSharingListRecipients, () => RecipientSpec, tagged;
+    /// Create a recipient or make it and its grants match a declaration, atomically; each change needs its own permission
+    PUT_RECIPIENT: Put "/recipients/{recipient}", DeltaSharingListRecipients, RecipientSpec => RecipientApplied, planned;
 }
 
 /// Shares and recipients as they should be. Each one that is listed gets exactly the listed tables, options and grants.
@@ -25,7 +33,7 @@ pub struct SharingConfig {
     pub recipients: Option<Vec<RecipientSpec>>,
 }
 
-/// A share.
+/// A share as it should be. It gets exactly the listed tables and options.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct ShareConfig {
@@ -41,6 +49,9 @@ pub struct ShareConfig {
         skip_serializing_if = "Option::is_none"
     )]
     pub publish: Option<String>,
+    /// The owner's notice to recipients. If it is absent, an existing share keeps its notice; an empty one removes it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub notice: Option<String>,
     /// As in a share. If it is absent, an existing share keeps its value.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub prune_before_copy: Option<bool>,
@@ -151,6 +162,38 @@ pub struct ApplyResult {
     /// What needs a confirmation. A dry run lists it without asking.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub consequences: Vec<String>,
+}
+
+/// The result of making a share match its declaration.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct ShareApplied {
+    /// The share afterwards, with its revision.
+    pub share: ShareView,
+    /// The differences; empty if the share already matched, and so has kept its revision.
+    pub changes: Vec<ConfigChange>,
+    /// What the added and altered tables expose.
+    pub notes: Vec<String>,
+    /// What is not served, or not to every client.
+    pub warnings: Vec<Warning>,
+    /// How the changes widen access.
+    pub widens: Vec<String>,
+}
+
+/// The result of making a recipient match its declaration.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct RecipientApplied {
+    /// The recipient afterwards, with its revision.
+    pub recipient: RecipientView,
+    /// The differences; empty if the recipient already matched, and so has kept its revision.
+    pub changes: Vec<ConfigChange>,
+    /// What stays although it is not declared.
+    pub notes: Vec<String>,
+    /// What needs attention, such as a property that a filter needs and the recipient lacks.
+    pub warnings: Vec<Warning>,
+    /// How the changes widen access.
+    pub widens: Vec<String>,
 }
 
 /// One difference between the store and a configuration.

@@ -7,9 +7,9 @@ use utoipa::ToSchema;
 
 routes! {
     /// Grant a user or group access to a table or namespace
-    GRANT_TABLE: Post "/table-access/grant", PutTablePolicy, TableGrantChange => TableGrantResult;
+    GRANT_TABLE: Post "/table-access/grant", PutTablePolicy, TableGrantChange => TableGrantResult, planned;
     /// Revoke the grant of a user or group on a table or namespace
-    REVOKE_TABLE: Post "/table-access/revoke", PutTablePolicy, TableGrantChange => TableGrantResult;
+    REVOKE_TABLE: Post "/table-access/revoke", PutTablePolicy, TableGrantChange => TableGrantResult, planned;
     /// List everybody who can read or write a table, and why
     GET_TABLE_ACCESS: Post "/table-access", GetTablePolicy, TableTarget => TableAccess;
     /// Say how renaming a table or view would change access

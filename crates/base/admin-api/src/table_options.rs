@@ -7,6 +7,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 use utoipa::ToSchema;
+use utoipa::openapi::schema::SchemaType;
+use utoipa::openapi::{Object, ObjectBuilder, Type};
 
 /// Options of a shared table. In an update, an omitted option keeps its value. A response has `history` and the options
 /// that are in use. Unknown options and nulls are refused, because ignoring one could expose data.
@@ -17,19 +19,18 @@ pub struct TableOptionsView {
     /// Whether recipients can read earlier versions and changes, including deleted rows. It is off by default.
     #[serde(deserialize_with = "switch", skip_serializing_if = "Option::is_none")]
     pub history: Option<bool>,
-    /// The first version that recipients can read: a number, or `current`.
+    /// The first version that recipients can read.
     #[serde(deserialize_with = "present", skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Value)]
+    #[schema(schema_with = start_version_schema)]
     pub start_version: Option<StartVersion>,
     /// Follow the table's name or path: a table that takes it is shared in its place, with the same filters. Without it,
     /// another Delta table at the same path is not shared.
     #[serde(deserialize_with = "switch", skip_serializing_if = "Option::is_none")]
     pub by_name: Option<bool>,
-    /// Which files are copied. With `false` or `"auto"`, the default, the store chooses each file's form. With `true`, every client
-    /// gets plain Parquet. With `"never"`, a file that needs a copy is refused.
+    /// Which files are copied.
     #[serde(deserialize_with = "read_rewrite", serialize_with = "write_rewrite")]
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Value)]
+    #[schema(schema_with = rewrite_schema)]
     pub rewrite: Option<Rewrite>,
     /// As `rewrite: true`, and every file has all shared columns, partition columns included.
     #[serde(deserialize_with = "switch", skip_serializing_if = "Option::is_none")]
@@ -69,6 +70,24 @@ pub struct TableOptionsView {
     /// Interval of compaction and checkpoints of a Delta table, such as `6h`, or `off`.
     #[serde(deserialize_with = "present", skip_serializing_if = "Option::is_none")]
     pub maintenance: Option<String>,
+}
+
+fn start_version_schema() -> Object {
+    text_or(Type::Integer, "The first version that recipients can read: a number, or `current`.")
+}
+
+fn rewrite_schema() -> Object {
+    text_or(
+        Type::Boolean,
+        "Which files are copied. With `false` or `auto`, the default, the store chooses each file's form. With `true`, every \
+         client gets plain Parquet. With `never`, a file that needs a copy is refused.",
+    )
+}
+
+/// The schema of a field that takes a string or another type.
+fn text_or(other: Type, description: &str) -> Object {
+    let types = SchemaType::Array(vec![other, Type::String]);
+    ObjectBuilder::new().schema_type(types).description(Some(description)).build()
 }
 
 /// Builds options from two others, field by field.

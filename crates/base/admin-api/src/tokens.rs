@@ -8,15 +8,15 @@ use utoipa::ToSchema;
 
 routes! {
     /// Create a token; only this response has its secret
-    CREATE_TOKEN: Post "/shares/{share}/tokens", DeltaSharingCreateToken, TokenRequest => TokenIssued;
+    CREATE_TOKEN: Post "/shares/{share}/tokens", DeltaSharingCreateToken, TokenRequest => TokenIssued, planned;
     /// List tokens of a share, without secrets
     LIST_TOKENS: Get "/shares/{share}/tokens", DeltaSharingListTokens, () => TokenList;
     /// Show a token, without its secret
     GET_TOKEN: Get "/tokens/{id}", DeltaSharingListTokens, () => TokenView;
     /// Change the description or limits of a token
-    UPDATE_TOKEN: Patch "/tokens/{id}", DeltaSharingUpdateToken, TokenChange => TokenView;
+    UPDATE_TOKEN: Patch "/tokens/{id}", DeltaSharingUpdateToken, TokenChange => TokenView, planned;
     /// Revoke a token and its URLs
-    DELETE_TOKEN: Delete "/tokens/{id}", DeltaSharingDeleteToken, () => ();
+    DELETE_TOKEN: Delete "/tokens/{id}", DeltaSharingDeleteToken, () => (), planned;
 }
 
 open_enum! {
@@ -83,6 +83,7 @@ pub struct TokenIssued {
     /// Token ID, a UUID.
     pub token_id: String,
     /// The secret.
+    #[schema(format = Password)]
     pub token: String,
     /// RFC 3339, UTC; absent if it never expires.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -109,6 +110,7 @@ pub struct Profile {
     pub endpoint: String,
     /// The secret, in version 1.
     #[serde(default, skip_serializing_if = "String::is_empty")]
+    #[schema(format = Password)]
     pub bearer_token: String,
     /// `oauth_client_credentials`, in version 2.
     #[serde(rename = "type", skip_serializing_if = "Option::is_none")]
@@ -121,6 +123,7 @@ pub struct Profile {
     pub client_id: Option<String>,
     /// The secret, in version 2.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(format = Password)]
     pub client_secret: Option<String>,
     /// Absent if the token never expires.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -180,6 +183,9 @@ pub struct TokenView {
     /// ID of the token that a rotation replaced it with.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub replaced_by: Option<String>,
+    /// The overlap that begins when the activation link of that token is used, such as `1d`; absent once it has begun.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub pending_overlap: Option<String>,
     /// Its rate limits.
     #[serde(default, skip_serializing_if = "Limits::is_empty")]
     pub limits: Limits,

@@ -9,9 +9,9 @@ routes! {
     /// Show a group of users
     GET_USER_GROUP: Get "/user-groups/{name}", GetGroup, () => UserGroup;
     /// Create a group of users, or change the given fields
-    PUT_USER_GROUP: Put "/user-groups/{name}", AddUserToGroup, UserGroupChange => UserGroup;
+    PUT_USER_GROUP: Put "/user-groups/{name}", AddUserToGroup, UserGroupChange => UserGroup, planned;
     /// Remove a group without members
-    DELETE_USER_GROUP: Delete "/user-groups/{name}", RemoveUserFromGroup, () => ();
+    DELETE_USER_GROUP: Delete "/user-groups/{name}", RemoveUserFromGroup, () => (), planned;
 }
 
 /// Changes of a group. What is omitted stays as it is.

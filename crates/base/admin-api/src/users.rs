@@ -9,9 +9,9 @@ routes! {
     /// Show a user
     GET_USER: Get "/users/{name}", GetUser, () => User;
     /// Create or update a user
-    PUT_USER: Put "/users/{name}", CreateUser, UserSpec => User;
+    PUT_USER: Put "/users/{name}", CreateUser, UserSpec => User, planned;
     /// Remove a user with their access keys
-    DELETE_USER: Delete "/users/{name}", DeleteUser, () => ();
+    DELETE_USER: Delete "/users/{name}", DeleteUser, () => (), planned;
 }
 
 /// A user to create, or all settings of an existing one.

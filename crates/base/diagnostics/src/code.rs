@@ -91,9 +91,8 @@ codes! {
     TableNotPublished,
     /// The table's schema no longer fits the columns or filters that it is shared with.
     TableClosed
-        => "check its columns and filters and set them again with `lakeport table share update \
-            ALIAS/SHARE --table SCHEMA/TABLE` and --columns, --mask, --row-filter or \
-            --partition-filter",
+        => "run the command that `lakeport share info ALIAS/SHARE` prints for it, which sets its \
+            --columns, --mask, --row-filter or --partition-filter again",
     /// A shared view has changed, and waits for the share's owner.
     ViewChanged { schema, table }
         => "Pass `--approve-view {schema}/{table}` to `lakeport share update` to share the view \

@@ -1,5 +1,6 @@
 //! The handle through which a job runs its rounds.
 
+use crate::gauges::{Gauges, Report};
 use crate::status::History;
 use futures::FutureExt;
 use parking_lot::Mutex;
@@ -56,6 +57,19 @@ pub(crate) struct Entry {
     pub(crate) name: String,
     pub(crate) origin: Instant,
     pub(crate) history: Mutex<History>,
+    pub(crate) report: Mutex<Option<Report>>,
+}
+
+impl Entry {
+    /// The job's gauges. A report that is found invalid is dropped, so that it does not return with the duty.
+    pub(crate) fn gauges(&self) -> Option<Arc<Gauges>> {
+        let report = self.report.lock().clone()?;
+        if (report.is_valid)() {
+            return Some(report.gauges);
+        }
+        self.report.lock().take_if(|latest| Arc::ptr_eq(&latest.gauges, &report.gauges));
+        None
+    }
 }
 
 pub struct Job(pub(crate) Arc<Entry>);
@@ -104,6 +118,21 @@ impl Job {
     /// Declares that the time of a round grows with the data, so that a long one does not count as stalled.
     pub fn allow_long_rounds(&self) {
         self.0.history.lock().has_long_rounds = true;
+    }
+
+    /// Replaces the job's gauges. Scrapes get them until the job reports again, crashes or ends.
+    pub fn report(&self, gauges: Gauges) {
+        self.report_while(gauges, || true);
+    }
+
+    /// As [`Job::report`], for what this node measures as a leader. Each scrape calls `is_valid`, which must not block.
+    pub fn report_while(
+        &self,
+        gauges: Gauges,
+        is_valid: impl Fn() -> bool + Send + Sync + 'static,
+    ) {
+        let report = Report { gauges: Arc::new(gauges), is_valid: Arc::new(is_valid) };
+        *self.0.report.lock() = Some(report);
     }
 
     fn start_round(&self) {

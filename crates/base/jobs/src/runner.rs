@@ -1,5 +1,6 @@
 //! Starts, restarts and stops jobs.
 
+use crate::gauges::Gauges;
 use crate::job::{Entry, Failure, Job, Round, catch_panic};
 use crate::status::{History, Status};
 use futures::FutureExt;
@@ -60,12 +61,23 @@ impl Runner {
         statuses
     }
 
+    /// What the running jobs have reported.
+    pub fn gauges(&self) -> Gauges {
+        let jobs = self.0.jobs.lock().clone();
+        let mut all = Gauges::default();
+        for gauges in jobs.iter().filter_map(|job| job.upgrade()?.gauges()) {
+            all.extend(Arc::unwrap_or_clone(gauges));
+        }
+        all
+    }
+
     fn register(&self, name: &str) -> Arc<Entry> {
         let injected_panics = self.0.injected_panics.iter().filter(|n| *n == name);
         let entry = Arc::new(Entry {
             name: name.to_owned(),
             origin: self.origin(),
             history: Mutex::new(History::new(injected_panics.count())),
+            report: Mutex::default(),
         });
         let mut jobs = self.0.jobs.lock();
         jobs.retain(|job| job.strong_count() > 0);
@@ -191,6 +203,7 @@ async fn restart_on_end(entry: Arc<Entry>, may_finish: bool, mut start: Start) {
             n_crashes = 0;
         }
         entry.history.lock().record_crash();
+        *entry.report.lock() = None;
         let job = entry.name.as_str();
         let pause = RESTARTS.pause(n_crashes);
         tracing::error!(job, cause, ?pause, "a background job crashed; restarting it");

@@ -273,7 +273,8 @@ impl Audit {
                 if self.config().is_some() {
                     // During a pause nothing is old, and only the size limit applies.
                     let now_ms = self.cluster_time_ms().unwrap_or(0);
-                    journal.trim(self.limits(), &self.sinks(), now_ms).await;
+                    let is_archived = self.archived_requests();
+                    journal.trim(self.limits(), &self.sinks(), now_ms, is_archived).await;
                 }
                 if tick % TICKS_PER_SYNC == 0 {
                     journal.sync(Stream::Requests).await;

@@ -1,10 +1,11 @@
 //! Turns an event into a record: looks up names, and leaves out what may be a secret.
 
 use crate::{changes, times};
-use lakeport_admin_api::{AuditEvent, AuditOutcome, AuditRecord, ColumnExposure};
+use lakeport_admin_api::{AuditEvent, AuditOutcome, AuditPurpose, AuditRecord, ColumnExposure};
 use lakeport_gateway::TOKEN_PREFIX;
 use lakeport_gateway::audit::{
-    Api, Columns, Event, Exposure, Kind, Source, Through, decode_query_id,
+    Api, Columns, Event, Exposure, Kind, Listing, Purpose, Source, Through, decode_query_id,
+    is_doctor_token,
 };
 use lakeport_iam::Action;
 use lakeport_metadata::control::{ControlView, SharedTable};
@@ -30,8 +31,17 @@ const TOKEN_BYTES_MIN: usize = 32;
 #[derive(Clone)]
 enum Named {
     Share(String),
-    Table { schema: String, name: String, source: Option<Source>, is_volume: bool },
-    Token { recipient: Uuid },
+    Table {
+        schema: String,
+        name: String,
+        source: Option<Source>,
+        is_volume: bool,
+    },
+    /// Only a token of a share has a description here, since it has no other name.
+    Token {
+        recipient: Uuid,
+        description: Option<String>,
+    },
     Recipient(Option<String>),
 }
 
@@ -89,7 +99,9 @@ impl<'a> Builder<'a> {
         }
         if is_answered {
             describe_read(&event, &mut record);
+            describe_listing(&event, &mut record);
         }
+        record.purpose = purpose_of(&event);
         self.name_key(&mut event, &mut record);
         changes::describe(&event, &mut record);
         if outcome != AuditOutcome::Success {
@@ -136,6 +148,10 @@ impl<'a> Builder<'a> {
     fn name_table(&mut self, event: &Event, record: &mut AuditRecord) {
         let Some(grant) = event.grant.filter(|_| matches!(event.api, Api::File | Api::S3)) else {
             self.correct_names(event, record);
+            // A query counts for its share, even if that was removed before this record was made.
+            if event.listing.is_some() && record.share_id.is_none() {
+                record.share_id = event.share_id.map(|id| id.to_string());
+            }
             return;
         };
         let share = grant.share_id;
@@ -197,15 +213,21 @@ impl<'a> Builder<'a> {
             return;
         };
         let find = |view: &ControlView| {
-            let recipient = match view.token(token).ok()? {
-                Some(token) => token.recipient,
-                None => view.removed_token(token.as_bytes()).ok()??.recipient,
-            };
-            Some(Named::Token { recipient })
+            let token = view.token(token).ok()??;
+            let has_name = token.share.is_some() && !token.description.is_empty();
+            let description = has_name.then(|| cut(token.description, NAME_BYTES_MAX));
+            Some(Named::Token { recipient: token.recipient, description })
         };
         let recipient = match self.look_up(token, find) {
-            Some(Named::Token { recipient }) => Some(recipient),
-            _ => event.recipient_id,
+            Some(Named::Token { recipient, description }) => {
+                record.token_description = description;
+                Some(recipient)
+            }
+            _ => {
+                let removed = |view: &&ControlView| view.removed_token(token.as_bytes()).ok()?;
+                let removed = self.views.iter().find_map(removed);
+                removed.map(|token| token.recipient).or(event.recipient_id)
+            }
         };
         let name = recipient.and_then(|id| {
             let find = |view: &ControlView| {
@@ -274,6 +296,28 @@ fn describe_read(event: &Event, record: &mut AuditRecord) {
         record.action = Some(Action::GetObject.as_str().to_owned());
         record.detail = Some(format!("copied from {bucket}/{key}"));
     }
+}
+
+fn describe_listing(event: &Event, record: &mut AuditRecord) {
+    let Some(listed) = event.listing.as_ref().map(Listing::sums) else { return };
+    record.files_listed = Some(listed.n_files);
+    record.bytes_listed = Some(listed.bytes);
+    record.rows_listed = Some(listed.n_rows);
+    record.files_without_row_count = Some(listed.n_files_without_rows);
+}
+
+fn purpose_of(event: &Event) -> Option<AuditPurpose> {
+    let token = event.token_id.or(event.grant.map(|grant| grant.token_id));
+    if token.is_some_and(is_doctor_token) {
+        return Some(AuditPurpose::Doctor);
+    }
+    let is_preview = event.table.as_ref().is_some_and(|read| read.through == Through::Preview);
+    let purpose = event.purpose.or(is_preview.then_some(Purpose::Preview))?;
+    Some(match purpose {
+        Purpose::Preview => AuditPurpose::Preview,
+        Purpose::Pending => AuditPurpose::Pending,
+        Purpose::NextPage => AuditPurpose::NextPage,
+    })
 }
 
 /// The parts of an event from which the IDs of its records are made.

@@ -24,6 +24,18 @@ pub(crate) fn parse(text: &str) -> Option<u64> {
     Some(u64::try_from(at.unix_timestamp_nanos() / 1_000_000).unwrap_or(0))
 }
 
+/// `2026-01-25`.
+pub(crate) fn date(ms: u64) -> String {
+    let mut text = print(ms);
+    text.truncate("2026-01-25".len());
+    text
+}
+
+/// The start of a day in UTC.
+pub(crate) fn parse_date(text: &str) -> Option<u64> {
+    parse(&format!("{text}T00:00:00Z"))
+}
+
 pub(crate) fn millis(duration: std::time::Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }

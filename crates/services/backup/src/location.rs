@@ -90,6 +90,13 @@ impl Location {
             Self::S3 { endpoint, .. } => Some(endpoint),
         }
     }
+
+    pub fn region(&self) -> Option<&str> {
+        match self {
+            Self::Folder { .. } => None,
+            Self::S3 { region, .. } => Some(region),
+        }
+    }
 }
 
 impl fmt::Display for Location {

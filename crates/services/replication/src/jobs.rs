@@ -11,12 +11,11 @@ use crate::webhooks::describe;
 use futures::FutureExt;
 use futures::future::{BoxFuture, Fuse};
 use lakeport_change_log::{Heads, Positions};
-use lakeport_jobs::{Failure, Job, JobSet};
+use lakeport_jobs::{Failure, Gauges, Job, JobSet};
 use lakeport_metadata::control::ControlView;
 use lakeport_proto::control::{SiteRole, site_command};
 use lakeport_proto::index::change_log_command::Kind;
 use lakeport_types::TimestampMs;
-use metrics::{Gauge, gauge};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,8 +37,6 @@ type Workers = BTreeMap<String, (u64, Fuse<BoxFuture<'static, ()>>)>;
 struct Maintenance {
     seen: VecDeque<(Instant, Positions)>,
     was_used: bool,
-    /// Those that the last round set: they fall to 0 when their subject or the leadership is gone.
-    gauges: Vec<(Gauge, f64)>,
 }
 
 impl Replication {
@@ -58,7 +55,7 @@ impl Replication {
             let mut state = Maintenance::default();
             loop {
                 job.round_after(MAINTAIN_EVERY, async {
-                    Ok::<_, Failure>(Box::pin(node.maintain(&mut state)).await?)
+                    Ok::<_, Failure>(Box::pin(node.maintain(&job, &mut state)).await?)
                 })
                 .await;
             }
@@ -148,9 +145,9 @@ impl Replication {
         Ok(())
     }
 
-    async fn maintain(&self, state: &mut Maintenance) -> Result<()> {
+    async fn maintain(self: &Arc<Self>, job: &Job, state: &mut Maintenance) -> Result<()> {
         let Some(view) = self.duty().await? else {
-            state.show(Vec::new());
+            job.report(Gauges::default());
             return Ok(());
         };
         let is_used = view.is_read_only()
@@ -183,7 +180,8 @@ impl Replication {
         for (group, head) in &heads.0 {
             self.logs.trim(*group, head, through.get(group).copied().unwrap_or(0), limit).await?;
         }
-        state.show(self.measure(&view, &heads).await?);
+        let node = Arc::clone(self);
+        job.report_while(self.measure(&view, &heads).await?, move || node.is_leader());
         state.was_used = is_used
             || heads.0.values().any(|head| head.log.is_some_and(|log| log.trimmed < log.last));
         Ok(())
@@ -243,52 +241,37 @@ impl Replication {
         Ok(())
     }
 
-    async fn measure(&self, view: &ControlView, heads: &Heads) -> Result<Vec<(Gauge, f64)>> {
+    async fn measure(&self, view: &ControlView, heads: &Heads) -> Result<Gauges> {
         let n_rows: u64 =
             heads.0.values().filter_map(|head| head.log).map(|log| log.last - log.trimmed).sum();
-        let mut values = vec![
-            (gauge!("lakeport_change_log_rows"), n_rows as f64),
-            (gauge!("lakeport_change_log_retained_bytes"), retained_bytes(heads) as f64),
-            (gauge!("lakeport_replication_read_only"), view.is_read_only().into()),
-            (
-                gauge!("lakeport_replication_standby_diverged"),
-                crate::status::is_diverged(&view.site()?).into(),
-            ),
-            (
-                gauge!("lakeport_replication_standby_stale"),
-                view.refuses_recipients(TimestampMs(self.now_ms())).into(),
-            ),
-        ];
+        let is_diverged = crate::status::is_diverged(&view.site()?);
+        let is_stale = view.refuses_recipients(TimestampMs(self.now_ms()));
+        let mut gauges = Gauges::default();
+        gauges.set("lakeport_change_log_rows", &[], n_rows as f64);
+        gauges.set("lakeport_change_log_retained_bytes", &[], retained_bytes(heads) as f64);
+        gauges.set("lakeport_replication_read_only", &[], view.is_read_only());
+        gauges.set("lakeport_replication_standby_diverged", &[], is_diverged);
+        gauges.set("lakeport_replication_standby_stale", &[], is_stale);
         let mut progress = self.progress.lock().clone();
         for replica in self.replicas(view)? {
             let status =
                 self.replica_status(view, heads, &replica, progress.remove(&replica.id)).await?;
-            values.extend([
-                (gauge!("lakeport_replication_diverged", "replica" => status.name.clone()), (status.state == "diverged").into()),
-                (gauge!("lakeport_replication_lag_seconds", "replica" => status.name.clone()), status.lag_seconds),
-                (gauge!("lakeport_replication_pending_changes", "replica" => status.name.clone()), status.pending_changes as f64),
-                (gauge!("lakeport_replication_failing", "replica" => status.name), status.error.is_some().into()),
-            ]);
+            let labels = [("replica", status.name.as_str())];
+            let pending = status.pending_changes as f64;
+            gauges.set("lakeport_replication_diverged", &labels, status.state == "diverged");
+            gauges.set("lakeport_replication_lag_seconds", &labels, status.lag_seconds);
+            gauges.set("lakeport_replication_pending_changes", &labels, pending);
+            gauges.set("lakeport_replication_failing", &labels, status.error.is_some());
         }
         for webhook in self.stored_webhooks(view)? {
             let status = describe(view, heads, &webhook)?;
             let error = progress.get(&webhook.id).and_then(Progress::error);
-            values.extend([
-                (
-                    gauge!("lakeport_webhook_backlog", "webhook" => status.name.clone()),
-                    status.backlog as f64,
-                ),
-                (
-                    gauge!("lakeport_webhook_dropped_events", "webhook" => status.name.clone()),
-                    status.dropped as f64,
-                ),
-                (
-                    gauge!("lakeport_webhook_failing", "webhook" => status.name),
-                    error.is_some().into(),
-                ),
-            ]);
+            let labels = [("webhook", status.name.as_str())];
+            gauges.set("lakeport_webhook_backlog", &labels, status.backlog as f64);
+            gauges.set("lakeport_webhook_dropped_events", &labels, status.dropped as f64);
+            gauges.set("lakeport_webhook_failing", &labels, error.is_some());
         }
-        Ok(values)
+        Ok(gauges)
     }
 }
 
@@ -302,14 +285,5 @@ impl Maintenance {
         }
         self.seen.push_back((Instant::now(), heads.positions()));
         old
-    }
-
-    fn show(&mut self, values: Vec<(Gauge, f64)>) {
-        for (gauge, _) in std::mem::replace(&mut self.gauges, values) {
-            gauge.set(0.0);
-        }
-        for (gauge, value) in &self.gauges {
-            gauge.set(*value);
-        }
     }
 }

@@ -1,7 +1,6 @@
 //! What a table's present state adds to the status of its jobs, whether or not they are enabled:
 //! the limits that it is near, and the positions of its sinks.
 
-use crate::observe;
 use lakeport_catalog::extension::{Loaded, MANIFESTS_MAX, Site};
 use lakeport_diagnostics::{Advice, Warning};
 use lakeport_iceberg_format::{
@@ -12,7 +11,7 @@ use lakeport_table_read::DELETE_FILES_MAX;
 use lakeport_types::TimestampMs;
 use parking_lot::Mutex;
 use serde_json::{Map, Value, json};
-use std::collections::HashSet;
+use std::collections::HashMap;
 use uuid::Uuid;
 
 /// A table that grows steadily then has as much time left as it took to get there.
@@ -125,13 +124,14 @@ fn sink_warning(position: &SinkPosition<'_>, now_ms: i64) -> Option<Warning> {
     Some(Warning::new(Advice::SinkIdle, format!("the position of {sink} can expire {when}")))
 }
 
-/// The tables that were near a limit when this node last looked at them, for the metric.
+/// The tables that were near a limit when this node last looked at them, each with its warehouse.
 #[derive(Default)]
-pub(crate) struct NearLimit(Mutex<HashSet<Uuid>>);
+pub(crate) struct NearLimit(Mutex<HashMap<Uuid, Uuid>>);
 
 impl NearLimit {
     pub(crate) async fn check(
         &self,
+        warehouse: Uuid,
         site: Site<'_>,
         table: &Loaded<TableMetadata>,
         now: TimestampMs,
@@ -141,20 +141,23 @@ impl NearLimit {
         let mut near = self.0.lock();
         if health.limits.is_empty() {
             near.remove(&id);
-        } else if near.insert(id) {
+        } else if near.insert(id, warehouse).is_none() {
             let location = site.location.url();
             let limit = health.limits[0].1.name;
             let text = "a table is near a limit: see `lakeport table maintenance status`";
             tracing::warn!(location, limit, "{}", Warning::new(Advice::TableNearLimit, text));
         }
-        observe::near_limit(near.len());
         health
     }
 
     /// Forgets the tables that were dropped, or that another node watches.
     pub(crate) fn retain(&self, is_watched: impl Fn(&Uuid) -> bool) {
-        let mut near = self.0.lock();
-        near.retain(is_watched);
-        observe::near_limit(near.len());
+        self.0.lock().retain(|table, _| is_watched(table));
+    }
+
+    /// Counts those for which `is_current(warehouse, table)` holds.
+    pub(crate) fn count(&self, is_current: impl Fn(Uuid, Uuid) -> bool) -> usize {
+        let near = self.0.lock().clone();
+        near.into_iter().filter(|(table, warehouse)| is_current(*warehouse, *table)).count()
     }
 }

@@ -17,11 +17,6 @@ pub(crate) fn tables_left(n: usize) {
     metrics::gauge!("lakeport_catalog_maintenance_tables_left").set(n as f64);
 }
 
-pub(crate) fn near_limit(n_tables: usize) {
-    #[allow(clippy::cast_precision_loss, reason = "a gauge")]
-    metrics::gauge!("lakeport_catalog_tables_near_limit").set(n_tables as f64);
-}
-
 pub(crate) fn compacted(table: &str, n_old: u64, n_new: u64, n_bytes: u64) {
     tracing::info!(
         table,

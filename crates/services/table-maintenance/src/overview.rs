@@ -167,7 +167,7 @@ async fn jobs_of(
     };
     let runs: Runs = site.read(Runs::NAME).await?;
     let health = match req.api.table_or_later(warehouse, row).await {
-        Ok(table) => board.near_limit.check(site, &table, req.api.now()).await,
+        Ok(table) => board.near_limit.check(warehouse.id, site, &table, req.api.now()).await,
         // Its runs say more than this error would.
         Err(_) => Health::default(),
     };

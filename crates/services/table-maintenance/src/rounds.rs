@@ -9,7 +9,7 @@ use futures::future::BoxFuture;
 use lakeport_catalog::extension::{
     CatalogApi, Error, Site, Warehouse, finish_purges, location_of, tables_of,
 };
-use lakeport_jobs::{Failure, JobSet, catch_panic};
+use lakeport_jobs::{Failure, Gauges, JobSet, catch_panic};
 use lakeport_metadata::control::ControlView;
 use lakeport_metadata::{Freshness, is_future};
 use lakeport_proto::control::EntryRow;
@@ -61,6 +61,20 @@ impl Maintenance {
             next: HashMap::new(),
             converted: ConvertedCleanup::default(),
         }
+    }
+
+    /// Returns the function that derives the gauges of this node's tables at a scrape.
+    pub fn gauges(&self) -> Box<dyn Fn(&ControlView) -> Gauges + Send + Sync> {
+        let board = Arc::clone(&self.board);
+        Box::new(move |view| {
+            let n_tables = board.near_limit.count(|warehouse, table| {
+                let is_dropped = matches!(view.entry_by_uuid(warehouse, table), Ok(None));
+                !is_dropped && board.maintains(view, &table)
+            });
+            let mut gauges = Gauges::default();
+            gauges.set("lakeport_catalog_tables_near_limit", &[], n_tables as f64);
+            gauges
+        })
     }
 
     /// Starts one job for Iceberg tables and one for Delta tables, so that neither waits for the
@@ -198,7 +212,7 @@ impl Maintenance {
             location: &location,
             owner: &warehouse.row.owner,
         };
-        self.board.near_limit.check(site, &table, self.api.now()).await;
+        self.board.near_limit.check(warehouse.id, site, &table, self.api.now()).await;
         if wanted.is_empty() {
             return Ok(u64::MAX);
         }

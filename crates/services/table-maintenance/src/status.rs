@@ -73,7 +73,7 @@ pub(crate) async fn status(board: Arc<Board>, req: CatalogRequest) -> Result<Res
     };
     let runs: Runs = site.read(Runs::NAME).await?;
     let known = JobStatus::of(api, &board, site, job, &runs).await?;
-    let health = board.near_limit.check(site, &table, api.now()).await;
+    let health = board.near_limit.check(warehouse.id, site, &table, api.now()).await;
     let status = health.add_to(job, rendered(&known, &config, exemption(&table.metadata)));
     Ok(json(&object!({"status": {job.name(): status}})))
 }
@@ -131,7 +131,7 @@ pub(crate) async fn run(board: Arc<Board>, req: CatalogRequest) -> Result<Respon
         Work { api, board: &board, warehouse: &warehouse, row: &row, site, config: &config, mode };
     let run = work.run(job).await?.ok_or_else(|| Error::new(Kind::NotNow, ALREADY_RUNNING))?;
     let health = match api.latest_table(&warehouse, &row).await {
-        Ok(table) => board.near_limit.check(site, &table, api.now()).await,
+        Ok(table) => board.near_limit.check(warehouse.id, site, &table, api.now()).await,
         // The run has ended, and its result must reach the client.
         Err(_) => Health::default(),
     };

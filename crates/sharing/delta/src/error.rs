@@ -267,6 +267,7 @@ impl From<lakeport_table_read::Error> for Error {
             | Table::TooManyVersions { .. }
             | Table::Expired { .. }
             | Table::FilesDeleted { .. }
+            | Table::RowsErased { .. }
             | Table::FilesOverwritten { .. }
             | Table::ChangesUnavailable { .. }
             | Table::ChangesExpired { .. }

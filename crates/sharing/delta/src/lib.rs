@@ -34,6 +34,7 @@ mod routes;
 mod sign;
 mod sign_in;
 mod slashes;
+mod status;
 mod table_routes;
 mod wire;
 

@@ -48,6 +48,7 @@ pub(crate) async fn sample(api: &SharingApi, found: &FoundTable) -> Result<Respo
         .await
         .map_err(|error| found.explain(error))?;
     audit::version(preview.version);
+    audit::purpose(audit::Purpose::Preview);
     let sample = serde_json::json!({
         "version": found.number_of(preview.version),
         "columns": preview.columns,
@@ -81,6 +82,7 @@ pub(crate) async fn download(
         Export::File { version, n_rows, content } => {
             audit::version(version);
             audit::detail(&format_args!("download={name} rows={n_rows}"));
+            audit::listing().add([(content.len() as u64, Some(n_rows as u64))]);
             let headers = [
                 (header::CONTENT_TYPE, media_type),
                 (header::CONTENT_DISPOSITION, "attachment"),

@@ -13,6 +13,7 @@ pub(crate) fn for_recipient(mut error: Error, offset: u64) -> Error {
         }
         Error::NoChangeData { version }
         | Error::FilesDeleted { version }
+        | Error::RowsErased { version }
         | Error::FilesOverwritten { version }
         | Error::ChangesUnavailable { version, .. }
         | Error::Expired { version } => shift(version),

@@ -38,6 +38,8 @@ enum Endpoint {
     Table,
     Version,
     Metadata,
+    ShareStatus,
+    TableStatus,
     Details,
     Sample,
     Download,
@@ -65,6 +67,8 @@ const ROUTES: &[(M, &str, &str, A, &str, Endpoint)] = &[
     (M::HEAD, TABLE, "", A::SharingGetTableVersion, "version", Endpoint::Version),
     (M::GET, TABLE, "/version", A::SharingGetTableVersion, "version", Endpoint::Version),
     (M::GET, TABLE, "/metadata", A::SharingGetTableMetadata, "metadata", Endpoint::Metadata),
+    (M::GET, SHARE, "/status", A::SharingListTables, "status", Endpoint::ShareStatus),
+    (M::GET, TABLE, "/status", A::SharingListTables, "status", Endpoint::TableStatus),
     (M::GET, TABLE, "/details", A::SharingGetTableMetadata, "details", Endpoint::Details),
     (M::GET, TABLE, "/sample", A::SharingQueryTable, "sample", Endpoint::Sample),
     (M::GET, TABLE, "/download", A::SharingQueryTable, "download", Endpoint::Download),
@@ -159,6 +163,10 @@ async fn serve(
         Endpoint::Table => Ok(lists::table(&table().await?)),
         Endpoint::Version => table_routes::version(api, &table().await?, query).await,
         Endpoint::Metadata => table_routes::metadata(api, &table().await?, headers, query).await,
+        Endpoint::ShareStatus => Box::pin(crate::status::share(api, caller, share)).await,
+        Endpoint::TableStatus => {
+            Box::pin(crate::status::table(api, caller, share, schema, name)).await
+        }
         Endpoint::Details => Box::pin(portal::details(api, &table().await?)).await,
         Endpoint::Sample => Box::pin(portal::sample(api, &table().await?)).await,
         Endpoint::Download => Box::pin(portal::download(api, &table().await?, query)).await,

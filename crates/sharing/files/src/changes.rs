@@ -70,7 +70,7 @@ impl Pairs {
     }
 
     /// Returns whether there is memory for more.
-    fn add(&mut self, version: u64, action: FileAction, batch: &FileBatch) -> bool {
+    pub(crate) fn add(&mut self, version: u64, action: FileAction, batch: &FileBatch) -> bool {
         if version != self.current.0 {
             self.end_commit(version);
         }
@@ -85,7 +85,7 @@ impl Pairs {
         self.pair_bytes + self.current_bytes <= PAIRS_BYTES_MAX
     }
 
-    fn end_commit(&mut self, next: u64) {
+    pub(crate) fn end_commit(&mut self, next: u64) {
         let (version, files) = std::mem::replace(&mut self.current, (next, HashMap::new()));
         self.current_bytes = 0;
         for (path, sides) in files {

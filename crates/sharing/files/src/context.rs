@@ -236,6 +236,11 @@ impl Context {
     }
 
     pub(crate) async fn rows_of(&self, vector: &Vector) -> Result<DeletedRows, Error> {
+        if let Some(ranges) = vector.ranges()? {
+            let mut rows = DeletedRows::default();
+            ranges.into_iter().flatten().for_each(|position| rows.insert(position));
+            return Ok(rows);
+        }
         let row = vector.as_row();
         let rows = match self.table.own_record(&row)? {
             Some(location) => {

@@ -7,7 +7,7 @@
 use crate::columns::Columns;
 use crate::context::{Context, Found};
 use crate::located::Located;
-use crate::plan::Plan;
+use crate::plan::{Constants, Plan};
 use crate::selection::Selection;
 use crate::source_file::{Decision, SourceFile};
 use crate::tasks::Operation;
@@ -29,24 +29,31 @@ struct LoggedColumns {
     null_count: HashMap<String, Option<IgnoredAny>>,
 }
 
+/// Whether all rows with these constant values pass the conditions, or none. `None` if that depends on other columns.
+pub(crate) fn decide_by_constants(
+    conditions: &[Condition],
+    constants: &Constants,
+) -> Result<Option<bool>, Error> {
+    let mut passes = [true];
+    let mut is_decided = true;
+    for condition in conditions {
+        let mut columns = condition.columns.iter();
+        if columns.all(|path| constants[path[0]].is_some()) {
+            condition.apply(constants, &mut passes)?;
+        } else {
+            is_decided = false;
+        }
+    }
+    Ok((is_decided || !passes[0]).then_some(passes[0]))
+}
+
 impl Plan {
     /// Whether all rows of a file pass the filters, or none, by its partition alone. `None` if that takes reading it.
     pub fn decide(&self, file: &SourceFile) -> Result<Option<bool>, Error> {
         if self.conditions.is_empty() {
             return Ok(Some(true));
         }
-        let constants = self.constants(file)?;
-        let mut passes = [true];
-        let mut is_decided = true;
-        for condition in &self.conditions {
-            let mut columns = condition.columns.iter();
-            if columns.all(|path| constants[path[0]].is_some()) {
-                condition.apply(&constants, &mut passes)?
-            } else {
-                is_decided = false;
-            }
-        }
-        Ok((is_decided || !passes[0]).then_some(passes[0]))
+        decide_by_constants(&self.conditions, &self.constants(file)?)
     }
 
     /// Whether all rows of a file pass by its partition. `None` if its partition or statistics show that none does.

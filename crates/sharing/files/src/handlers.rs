@@ -1,6 +1,7 @@
 //! Lists the tasks of this crate for the worker's main loop.
 
 use crate::decision::{ConfirmCondition, ConfirmPartition};
+use crate::erased::{HashRows, SumRows};
 use crate::file_plan::FindAbsentColumns;
 use crate::flaws::FindFlaws;
 use crate::footer_checks::{CheckPlain, FindLocalTimes, FindTrim};
@@ -23,10 +24,12 @@ pub const TASKS: &[Handler] = &[
     handler::<FindAbsentColumns>(),
     handler::<FindLocalTimes>(),
     handler::<FindTrim>(),
+    handler::<HashRows>(),
     handler::<LayOutSplice>(),
     handler::<ReadRows>(),
     handler::<Rewrite>(),
     handler::<Sample>(),
+    handler::<SumRows>(),
     handler::<WriteRowGroups>(),
     Handler::of::<FindFlaws>(),
     Handler::of::<Pass>(),

@@ -12,7 +12,7 @@
 //! A node remembers what each file of a snapshot was mapped to (`mapped`), for as long as nothing that decided it has changed
 //! (`mapping/cached`). It also saves that in the hidden bucket, for other nodes and for its next start (`saved`).
 //!
-//! Only worker processes open source files (`tasks`).
+//! After an erasure, a record stands for the files of earlier commits (`erased`). Only worker processes open source files (`tasks`).
 //!
 //! **Invariants:** the paths, sizes and statistics of a generated file are made only of what it shares. The same input gives the
 //! same bytes.
@@ -26,6 +26,7 @@ mod copier;
 mod decision;
 mod delegate;
 mod entry;
+mod erased;
 mod erasure;
 mod eviction;
 mod file_plan;
@@ -76,6 +77,10 @@ pub use context::{Context, Found, state_for_plan};
 pub use copier::{Copier, REPORT};
 pub use delegate::{Cluster, CopyReply, CopyRequest, REWRITE, holders};
 pub use entry::{Entry, FORMAT, Packed, Patched, SourceObject, StoredEntry, Written};
+pub use erased::{
+    Audience, CommitListing, ErasedFiles, ErasureKeys, ErasureSurvey, FirstReadable, Verdict,
+    unless_unreadable,
+};
 pub use erasure::Erased;
 pub use handlers::TASKS;
 pub use in_memory::UnstoredFile;

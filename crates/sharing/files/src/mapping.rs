@@ -1,12 +1,14 @@
 //! Maps each file of the source to what recipients get for it: itself, a splice, a copy, or nothing.
 
 mod cached;
+mod erased;
 mod stored;
 
 use crate::cache::name_of;
 use crate::changes::{ChangesView, Pairs, survey};
 use crate::context::Context;
 use crate::copier::Copier;
+use crate::erased::{ErasedFiles, Standing};
 use crate::job::Job;
 use crate::mapped::{Basis, Draft, Mapped};
 use crate::plan::Plan;
@@ -55,6 +57,7 @@ pub struct Mapping {
     plans: BTreeMap<u64, Arc<Plan>>,
     pairs: Pairs,
     unchanged: Unchanged,
+    erased: ErasedFiles,
     /// Whether deleted rows are taken out of files, so that no deletion vector is listed.
     pub applies_vectors: bool,
     /// Whether the client reads the rows of removed files.
@@ -83,6 +86,7 @@ impl Mapping {
         context: Arc<Context>,
         source: &Arc<TableSnapshot>,
         changes: Option<(&Arc<Commits>, ChangesView)>,
+        erased: ErasedFiles,
         known_partitions: Option<Box<dyn KnownPartitions>>,
     ) -> Result<Arc<Self>, Error> {
         let mut head = context.plan(source).await?;
@@ -123,6 +127,7 @@ impl Mapping {
             context,
             plans,
             pairs,
+            erased,
             known_partitions,
             is_of_snapshot: changes.is_none(),
             cache_use: CacheUse::default(),
@@ -286,7 +291,13 @@ impl Mapping {
         let Wanted { version, action, is_for_stream, .. } = *wanted;
         let plan = self.plan_of(version);
         let row = wanted.batch.row(wanted.at);
-        if self.unchanged.contains(&self.context, plan, version, action, file).await? {
+        let source = match Box::pin(self.standing(version, action, file)).await? {
+            Standing::WithoutRows => return Ok(false),
+            Standing::Substitute(rows) => *rows,
+            Standing::Stored | Standing::Lost => file.clone(),
+        };
+        if self.unchanged.contains(&self.context, plan, &self.erased, version, action, file).await?
+        {
             return Ok(false);
         }
         let value = |field| file.partition_value(field).map(str::to_owned);
@@ -297,9 +308,9 @@ impl Mapping {
             file.partition_values.clone()
         };
         let has_rows = if plan.is_plain {
-            Box::pin(self.list_plain(plan, file.clone(), &row, mapped)).await
+            Box::pin(self.list_plain(plan, source, &row, mapped)).await
         } else {
-            Box::pin(self.list_stored(plan, file.clone(), all_pass, &row, mapped)).await
+            Box::pin(self.list_stored(plan, source, all_pass, &row, mapped)).await
         };
         let has_rows = match has_rows {
             Err(Error::Store(StoreError::NotFound { key })) => {
@@ -308,6 +319,9 @@ impl Mapping {
                     // fails. The partition of a file that may have no rows for the recipient must not be revealed.
                     let may_reveal = !all_pass && !mapped.file.partition_values.is_empty();
                     if !is_for_stream || may_reveal && !self.knows_partition(file).await? {
+                        if self.erased.covers(version, action) {
+                            return Err(Error::RowsErased { version });
+                        }
                         tracing::warn!(
                             version,
                             key,

@@ -4,9 +4,10 @@ use crate::columns::Columns;
 use crate::located::Located;
 use crate::plan::Plan;
 use crate::selection::Selection;
-use crate::source_file::CHANGE_TYPE;
+use crate::source_file::{CHANGE_TYPE, INSERT};
 use arrow::array::{
-    Array, ArrayRef, BooleanArray, BooleanBufferBuilder, RecordBatch, StructArray, UInt64Array,
+    Array, ArrayRef, BooleanArray, BooleanBufferBuilder, RecordBatch, StringArray, StructArray,
+    UInt64Array,
 };
 use arrow::buffer::BooleanBuffer;
 use arrow::compute::{FilterBuilder, cast, take};
@@ -29,10 +30,10 @@ type EachRows<'a> = &'a mut dyn FnMut(RecordBatch) -> Result<(), Error>;
 pub(crate) struct Decoded {
     /// The position of the first one in the file.
     pub(crate) first: u64,
-    n_rows: usize,
+    pub(crate) n_rows: usize,
     /// The table's top-level columns, as far as they are read.
     pub(crate) columns: Vec<Option<ArrayRef>>,
-    change_type: Option<ArrayRef>,
+    pub(crate) change_type: Option<ArrayRef>,
 }
 
 /// Makes the rows of one copy.
@@ -64,7 +65,8 @@ pub(crate) fn decode(
     let columns = Columns::new(source, &source.plan.read)?;
     let change_type = change_type(source);
     let mut wanted = columns.fields();
-    wanted.extend(&change_type);
+    let has_only_inserts = source.file.is_substitute();
+    wanted.extend(change_type.iter().filter(|_| !has_only_inserts));
     let filter = Columns::of_filters(source, filters)?;
     let filtered = filter.as_ref().map(Columns::fields).unwrap_or_default();
     source.read(
@@ -74,6 +76,11 @@ pub(crate) fn decode(
             let n_rows = batch.num_rows();
             let stored = StructArray::from(batch);
             let change_type = change_type.as_ref().map(|field| {
+                if has_only_inserts {
+                    let inserts =
+                        StringArray::from_iter_values(std::iter::repeat_n(INSERT, n_rows));
+                    return Ok(Arc::new(inserts) as ArrayRef);
+                }
                 let position = convert::locate([field], stored.fields())?[0];
                 convert::column(field, &DataType::Utf8, &stored, position)
             });

@@ -96,6 +96,15 @@ impl Screen {
         Screening { screen: self, finder: self.dropped.as_ref().map(|dropped| dropped.finder()) }
     }
 
+    /// Returns the findings for a file whose entry is not at hand.
+    pub(crate) fn doubts(&self) -> Findings {
+        Findings {
+            dropped: if self.dropped.is_some() { Dropped::Unknown } else { Dropped::None },
+            doubts_times: !self.times.is_empty(),
+            may_lack_columns: !self.added.is_empty(),
+        }
+    }
+
     /// Names a file among those that were read and found to need no change. It takes no lookup of the object.
     pub(crate) fn name_of(&self, row: &FileRow<'_>) -> blake3::Hash {
         let modified = if self.has_file_times { row.modification_time() } else { 0 };

@@ -2,16 +2,23 @@
 
 use arrow::array::ArrayRef;
 use arrow::error::ArrowError;
-use lakeport_sharing_policy::convert;
+use lakeport_sharing_policy::{convert, internal};
 use lakeport_table_read::delta_schema::{Field, LocalTimes, arrow_type};
 use lakeport_table_read::low_level::IcebergOrigin;
 use lakeport_table_read::matching::position;
 use lakeport_table_read::{DeletionVector, Error, FileAction, FileRow, TableRef};
 use lakeport_table_write::Trim;
 use serde::{Deserialize, Serialize};
+use std::ops::Range;
 
 /// The column of change data files that says what happened to a row.
 pub(crate) const CHANGE_TYPE: &str = "_change_type";
+
+/// The [`CHANGE_TYPE`] of a new row.
+pub(crate) const INSERT: &str = "insert";
+
+/// The storage type of a [`Vector`] whose text has the start and the end of each range of rows. No table format has it.
+const RANGES: &str = "ranges";
 
 /// The input of a rewrite. The cache keeps it, to repeat the rewrite after an eviction.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -64,12 +71,34 @@ impl Vector {
     pub fn of(row: &FileRow<'_>) -> Option<Self> {
         row.deletion_vector().map(|vector| Self {
             is_virtual: vector.is_virtual,
-            storage_type: vector.storage_type.to_owned(),
+            // A writer must not be able to name the store's own type.
+            storage_type: vector.storage_type.replace(RANGES, "?"),
             path_or_inline: vector.path_or_inline.to_owned(),
             offset: vector.offset,
             size_in_bytes: vector.size_in_bytes,
             cardinality: vector.cardinality,
         })
+    }
+
+    /// Returns the rows of a substitute. `bounds` has the start and the end of each range.
+    pub(crate) fn of_ranges(bounds: &[u64]) -> Self {
+        Self {
+            is_virtual: false,
+            storage_type: RANGES.to_owned(),
+            path_or_inline: serde_json::json!(bounds).to_string(),
+            offset: None,
+            size_in_bytes: 0,
+            cardinality: 0,
+        }
+    }
+
+    /// Returns its ranges, if [`Self::of_ranges`] has made it.
+    pub(crate) fn ranges(&self) -> Result<Option<Vec<Range<u64>>>, Error> {
+        if self.storage_type != RANGES {
+            return Ok(None);
+        }
+        let bounds: Vec<u64> = serde_json::from_str(&self.path_or_inline).map_err(internal)?;
+        Ok(Some(bounds.as_chunks::<2>().0.iter().map(|pair| pair[0]..pair[1]).collect()))
     }
 
     pub(crate) fn as_row(&self) -> DeletionVector<'_> {
@@ -118,6 +147,11 @@ impl SourceFile {
             })
         });
         values.collect()
+    }
+
+    /// Whether it is the part of a live data file that stands for an erased file. Its rows are inserts if that had change data.
+    pub(crate) fn is_substitute(&self) -> bool {
+        self.only.as_ref().is_some_and(|vector| vector.storage_type == RANGES)
     }
 
     /// Whether it is a data file of which no deletion vector leaves out rows.

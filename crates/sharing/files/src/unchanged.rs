@@ -5,6 +5,7 @@
 
 use crate::checks::Digest;
 use crate::context::Context;
+use crate::erased::{ErasedFiles, Standing};
 use crate::job::Job;
 use crate::located::Located;
 use crate::output;
@@ -106,6 +107,7 @@ impl Unchanged {
         &self,
         context: &Arc<Context>,
         plan: &Arc<Plan>,
+        erased: &ErasedFiles,
         version: u64,
         action: Option<FileAction>,
         file: &SourceFile,
@@ -113,8 +115,8 @@ impl Unchanged {
         let Some(commit) = self.0.get(&version) else {
             return Ok(false);
         };
-        let is_unchanged =
-            commit.is_unchanged.get_or_try_init(|| Box::pin(commit.compare(context, plan))).await?;
+        let compare = || Box::pin(commit.compare(context, plan, erased, version));
+        let is_unchanged = commit.is_unchanged.get_or_try_init(compare).await?;
         let first = commit.files.partition_point(|(own, _)| own.path < file.path);
         let is_it = |(own, is_added): &(SourceFile, bool)| {
             own == file && *is_added == (action == Some(FileAction::Add))
@@ -133,10 +135,22 @@ impl Commit {
         }
     }
 
-    async fn compare(&self, context: &Arc<Context>, plan: &Arc<Plan>) -> Result<Vec<bool>, Error> {
+    async fn compare(
+        &self,
+        context: &Arc<Context>,
+        plan: &Arc<Plan>,
+        erased: &ErasedFiles,
+        version: u64,
+    ) -> Result<Vec<bool>, Error> {
         let mut digests = Vec::new();
         for (file, is_added) in &self.files {
-            match digest(context, plan, file).await {
+            let action = if *is_added { FileAction::Add } else { FileAction::Remove };
+            let digest = match erased.standing(context, plan, version, Some(action), file).await? {
+                Standing::WithoutRows => Ok(0),
+                Standing::Substitute(rows) => Box::pin(digest(context, plan, &rows)).await,
+                Standing::Stored | Standing::Lost => Box::pin(digest(context, plan, file)).await,
+            };
+            match digest {
                 Ok(digest) => digests.push((digest, *is_added)),
                 // After a vacuum nothing shows what the commit did.
                 Err(Error::Store(StoreError::NotFound { .. })) => {

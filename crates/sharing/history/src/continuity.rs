@@ -9,8 +9,8 @@ use crate::versions::Versions;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use lakeport_gateway::Gateway;
-use lakeport_metadata::control::ControlView;
 use lakeport_metadata::control::limits::READER_BYTES_MAX;
+use lakeport_metadata::control::{ControlView, ERASED_CHANGES};
 use lakeport_proto::control::{DayLease, ListingScope, PromiseKind, ReaderRow, RecordRead};
 use lakeport_table_read::{Error, TableSnapshot};
 use std::sync::Arc;
@@ -34,6 +34,8 @@ pub struct ListedVersions<'a> {
     pub is_named: bool,
     /// Whether the response has changes instead of a snapshot.
     pub has_commits: bool,
+    /// Whether those are the change data feed.
+    pub is_feed: bool,
     /// Whether the recipient gets plain Parquet.
     pub is_plain: bool,
 }
@@ -151,8 +153,39 @@ impl Streams {
             if let Some(stream) = stream {
                 let row = self.record_scope(reading, stream, listed).await?;
                 slots = slots.for_stream(&table.rules, listed.source, &row.scopes, first)?;
+            } else if listed.has_commits {
+                self.record_position(reading, listed.last, listed.is_feed).await;
             }
             Ok(Some(slots))
+        })
+    }
+
+    /// Records up to which version a client has got a table's changes. Only the plan of an erasure uses that, so a failure does not
+    /// fail the read.
+    pub fn record_position<'a>(
+        &'a self,
+        reading: Reading<'a>,
+        last: u64,
+        is_feed: bool,
+    ) -> BoxFuture<'a, ()> {
+        let Reading { view, table, reader } = reading;
+        let reader = reader.of_streams();
+        let record = async move {
+            let known = reader.row(view, table)?;
+            let is_recorded = known.last_listed == Some(last) && known.follows_feed == is_feed;
+            if !is_recorded && view.has_level(ERASED_CHANGES)? {
+                let edit = |row: &mut ReaderRow| {
+                    row.last_listed = Some(last);
+                    row.follows_feed = is_feed;
+                };
+                self.reads.update_reader(table, reader, edit).await?;
+            }
+            Ok::<_, Error>(())
+        };
+        Box::pin(async move {
+            if let Err(error) = record.await {
+                tracing::warn!(%error, "failed to record how far a recipient has read a shared table");
+            }
         })
     }
 
@@ -185,11 +218,20 @@ impl Streams {
             }
         }
         let needed = view.promised(table)?.from_version.unwrap_or(first).min(first);
+        // An unknown client that reads a snapshot may only be travelling in time.
+        let is_following =
+            (listed.has_commits || stream.is_recognised) && view.has_level(ERASED_CHANGES)?;
         let edit = |row: &mut ReaderRow| {
             upgrade.record(row, first, first_valid);
             if row.source_id != *source_id {
                 row.source_id.clone_from(source_id);
                 row.scopes.clear();
+                row.last_listed = None;
+            }
+            // A stream lists its earlier batches again, and its position costs no command of its own.
+            if is_following && row.last_listed < Some(last) {
+                row.last_listed = Some(last);
+                row.follows_feed = listed.is_feed;
             }
             let has_room = add_scope(&mut row.scopes, &scope, needed);
             row.n_resets += u64::from(!has_room);

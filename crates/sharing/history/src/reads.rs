@@ -7,8 +7,8 @@ use lakeport_metadata::control::{ControlView, SharedTable, promises};
 use lakeport_metadata::{Freshness, MetadataError};
 use lakeport_proto::control::history_command::Kind;
 use lakeport_proto::control::{
-    ForgetHistory, HistoryCommand, PromiseKind, PutReader, ReaderRow, Reason, RecordRead, command,
-    outcome,
+    ErasedChangesEdit, ForgetHistory, HistoryCommand, PromiseKind, PutErasedChanges, PutReader,
+    ReaderRow, Reason, RecordRead, command, outcome,
 };
 use lakeport_table_read::{Error, StoreError};
 use std::sync::Arc;
@@ -145,6 +145,15 @@ impl Reads {
                 .await?;
         }
         Ok(())
+    }
+
+    /// Writes and deletes records of erased changes, in one command.
+    pub async fn edit_erased_changes(
+        &self,
+        view: &ControlView,
+        edits: Vec<ErasedChangesEdit>,
+    ) -> Result<(), Error> {
+        self.record(view, Kind::Erased(PutErasedChanges { edits })).await.map(drop)
     }
 
     /// Records that a delayed table has shown a version, so that no clock takes it back.

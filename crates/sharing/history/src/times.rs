@@ -86,6 +86,21 @@ impl PublicationTimes {
         })
     }
 
+    /// As [`Self::published_from`], but returns `None` if nothing has been published since that time.
+    pub async fn published_since(
+        &self,
+        table: &ResolvedTable,
+        time: i64,
+    ) -> Result<Option<u64>, Error> {
+        match self.published_from(table, time).await {
+            // A time before the history window has the same error.
+            Err(Error::NoSuchTimestamp { .. }) => {
+                self.publications(table, time).await.map(|_| None)
+            }
+            found => found.map(Some),
+        }
+    }
+
     /// Whether a recipient that read the table at this time may hold versions from before a break.
     pub async fn is_before_break(
         &self,

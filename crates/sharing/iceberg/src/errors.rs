@@ -15,6 +15,7 @@ pub(crate) fn explain(error: TableError) -> Error {
         }
         (
             TableError::FilesOverwritten { .. }
+            | TableError::RowsErased { .. }
             | TableError::CopyRefused { .. }
             | TableError::ChangesUnavailable { .. }
             | TableError::ChangesExpired { .. },

@@ -127,6 +127,7 @@ mod tests {
         let share = |name: &str| Share {
             prunes_before_copy: false,
             is_known_unrestricted: false,
+            notice: None,
             id,
             name: name.to_owned(),
             description: String::new(),

@@ -1,5 +1,6 @@
 //! Chooses the layout of a request's files from its client's needs, and opens their mapping unless none can need a change.
 
+use crate::erased_record::erased_files;
 use futures::future::BoxFuture;
 use lakeport_sharing_files::{
     ChangesView, Context, Copier, KnownPartitions, Mapping, Partition, SourceFile,
@@ -62,6 +63,11 @@ impl Mapper {
             rules.needs.lacks.insert(Feature::DeletionVectors);
             is_mapped |= fails;
         }
+        let erased =
+            Box::pin(erased_files(&self.versions, table, head, commits.map(|c| c.start))).await?;
+        // Iceberg clients read the manifests of a table's own files, and learn of an erasure from those.
+        let is_iceberg = rules.needs.is_iceberg || rules.is_for_iceberg;
+        is_mapped |= !is_iceberg && commits.is_some_and(|all| erased.covers_changes(all.start));
         if !is_mapped {
             return Ok(None);
         }
@@ -73,7 +79,12 @@ impl Mapper {
                 found: Mutex::default(),
             })
         });
-        Mapping::open(&self.copier, context, head, changes, known).await.map(Some)
+        let mapping = Mapping::open(&self.copier, context, head, changes, erased, known).await?;
+        // A stream lists batches that it has read, and reads none of their files.
+        if let Some((commits, request)) = changes.filter(|_| !is_iceberg && !table.is_streamed()) {
+            mapping.check_not_erased(commits, request.client).await?;
+        }
+        Ok(Some(mapping))
     }
 
     /// Whether a file in the table's own schema may have to be trimmed for another reason than its deleted rows.

@@ -2,6 +2,7 @@
 
 use crate::cache_job::{self, CacheJob};
 use crate::downloads::Downloads;
+use crate::erasure::ChangeKeeper;
 use crate::mapper::Mapper;
 use crate::peers;
 use crate::prefill::Prefill;
@@ -30,6 +31,7 @@ pub struct Pipeline {
     pub downloads: Arc<Downloads>,
     pub validator: Validator,
     pub previews: Previews,
+    pub change_keeper: ChangeKeeper,
 }
 
 impl Pipeline {
@@ -69,7 +71,9 @@ impl Pipeline {
             tables: Arc::clone(&tables),
         };
         let previews = Previews::new(&resources, &history.versions, &tables);
+        let change_keeper = ChangeKeeper { tables: Arc::clone(&tables) };
         Arc::new(Self {
+            change_keeper,
             reader,
             gateway,
             resources,

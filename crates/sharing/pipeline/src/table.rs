@@ -1,5 +1,6 @@
 //! Opens shared tables for the protocols, which have no other way to their schemas and files.
 
+use crate::erased_record::{explain_erased, lacks_erased_file, skipped_versions};
 use crate::mapper::Mapper;
 use crate::source_files::SourceFiles;
 use crate::view::TableView;
@@ -87,12 +88,7 @@ impl Tables {
         changes: Option<(&Arc<Commits>, ChangesView)>,
     ) -> Result<TableView, Error> {
         let mapping = self.mapper.open(table, head, changes).await?;
-        Ok(TableView::new(
-            &self.resources.reader,
-            head,
-            changes.map(|(commits, _)| commits),
-            mapping,
-        ))
+        Ok(TableView::new(&self.resources.reader, head, changes, mapping))
     }
 
     /// Records that a view's versions are listed, and gives their files lasting ids. `is_named` says that the request names its
@@ -111,6 +107,7 @@ impl Tables {
             last,
             is_named,
             has_commits: view.has_commits(),
+            is_feed: view.is_feed,
             is_plain: view.is_plain(),
         };
         if let Some(slots) = self.mapper.streams.record_listing(reading, listed).await? {
@@ -139,7 +136,7 @@ impl SourceTable {
         self.tables.resources.check_not_overwritten(snapshot, head, client).await
     }
 
-    fn snapshot(&self) -> &Arc<TableSnapshot> {
+    pub(crate) fn snapshot(&self) -> &Arc<TableSnapshot> {
         let (Subject::Snapshot(snapshot) | Subject::Commits(_, snapshot)) = &self.subject;
         snapshot
     }
@@ -178,15 +175,36 @@ impl SourceTable {
         client: Uuid,
     ) -> BoxFuture<'_, Result<Self, Error>> {
         Box::pin(async move {
-            let commits = self.read_commits(start, end, wanted, client).await?;
-            let head = self.table.rules.head.as_deref();
-            self.tables
-                .resources
-                .reader
-                .check_changes_not_overwritten(&commits, wanted, head, client)
-                .await?;
+            let commits = self.checked_commits(start, end, wanted, client).await;
+            let commits = commits.map_err(|error| explain_erased(&self.table, start, error))?;
             let latest = self.snapshot().with_files_of(&commits.first.table);
             Ok(self.with_subject(Subject::Commits(commits, latest)))
+        })
+    }
+
+    /// Reads commits, and refuses them if one of their files was overwritten.
+    pub(crate) fn checked_commits(
+        &self,
+        start: u64,
+        end: u64,
+        wanted: ChangesOf,
+        client: Uuid,
+    ) -> BoxFuture<'_, Result<Arc<Commits>, Error>> {
+        Box::pin(async move {
+            let commits = match self.read_commits(start, end, wanted, client).await {
+                // The layout of an Iceberg table's own files is read from their footers. Plain files need none.
+                Err(error) if lacks_erased_file(&self.table, start, &error) => {
+                    let mut table = ResolvedTable::clone(&self.table);
+                    table.rules.options.rewrite = true;
+                    let plain = Self { table: Arc::new(table), ..self.clone() };
+                    Box::pin(plain.read_commits(start, end, wanted, client)).await?
+                }
+                commits => commits?,
+            };
+            let head = self.table.rules.head.as_deref();
+            let reader = &self.tables.resources.reader;
+            reader.check_changes_not_overwritten(&commits, wanted, head, client).await?;
+            Ok(commits)
         })
     }
 
@@ -225,6 +243,8 @@ impl SourceTable {
             let source = self.tables.versions.logs.delta_source(live, &table.rules, start).await?;
             return reader.commits_for(&source, start..=end, wanted, client).await;
         }
+        let skipped =
+            Box::pin(skipped_versions(&self.tables.versions, table, latest, start)).await?;
         let find = |found: CatalogTable<'_>| {
             let keeps_positions = table.is_streamed() || table.rules.is_for_iceberg;
             let refused_until = if keeps_positions && table.timeline.epoch == 0 {
@@ -240,7 +260,7 @@ impl SourceTable {
             let first = start.saturating_sub(TableReader::UNDONE_MAX).max(table.start_version);
             let snapshot_of = |n| Some((n, found.row_to_pin(n).ok()?.snapshot_id?));
             let readable = (first..end).filter_map(snapshot_of).collect();
-            let undo = UndoContext { readable, refused_until };
+            let undo = UndoContext { readable, refused_until, skipped: skipped.clone() };
             Ok((described_by, ((before, undo), states.collect::<Vec<_>>())))
         };
         let read = |latest, ((before, undo), versions)| {

@@ -3,9 +3,8 @@
 use crate::open::open_source;
 use crate::table::Tables;
 use futures::future::BoxFuture;
-use lakeport_gateway::Attributes;
 use lakeport_metadata::control::{ControlView, SharedTable, TableOptions, TableSource};
-use lakeport_sharing_files::{Context, Plan, Resources};
+use lakeport_sharing_files::{Plan, Resources};
 use lakeport_sharing_history::Versions;
 use lakeport_sharing_policy::{Policy, Rules, binding, delta_table_ref};
 use lakeport_table_read::{At, Error, Head, Needs, TableReport, needs_view, rewrites_files};
@@ -117,21 +116,7 @@ impl Validator {
             if !table.restrictions().withholds_columns_or_rows() {
                 return Ok(());
             }
-            // The owner has no properties, and the key of hash masks may not exist yet.
-            let mut bare = table.clone();
-            let nobody = Attributes::default();
-            bare.options.masks.clear();
-            bare.options.row_filter.clear();
-            bare.options.partition_filter.clear();
-            let mut resolved = self.tables.resolve(view, uuid::Uuid::nil(), bare, &nobody).await?;
-            let Rules { options, arguments, mask_key, .. } =
-                Rules::of_owner(&self.resources.cache.gateway, &table.options)?;
-            resolved.rules = Rules { options, arguments, mask_key, ..resolved.rules };
-            let snapshot = self.versions.published_snapshot(&resolved, At::Latest).await?;
-            Context::new(&self.resources, &table.source, &resolved.rules, &snapshot)
-                .plan(&snapshot)
-                .await
-                .map(drop)
+            self.served(view, table).await.map(drop)
         })
     }
 

@@ -4,12 +4,12 @@ use crate::batch::SourceBatch;
 use crate::columns;
 use futures::future::BoxFuture;
 use lakeport_gateway::audit;
-use lakeport_sharing_files::{Mapped, Mapping, Placeholder};
+use lakeport_sharing_files::{ChangesView, Mapped, Mapping, Placeholder};
 use lakeport_sharing_history::{Label, Slots};
 use lakeport_sharing_policy::{binding, internal};
 use lakeport_table_read::{
-    Commits, Error, Feature, FileAction, FileBatch, Pruning, TableMetadata, TableProtocol,
-    TableReader, TableSnapshot, Totals,
+    ChangesOf, Commits, Error, Feature, FileAction, FileBatch, Pruning, TableMetadata,
+    TableProtocol, TableReader, TableSnapshot, Totals,
 };
 use std::sync::Arc;
 
@@ -36,6 +36,8 @@ pub struct TableView {
     reader: Arc<TableReader>,
     source: Arc<TableSnapshot>,
     commits: Option<Arc<Commits>>,
+    /// Whether those are listed as the change data feed.
+    pub(crate) is_feed: bool,
     /// `None` if recipients get the source as it is.
     mapping: Option<Arc<Mapping>>,
     slots: Option<Arc<Slots>>,
@@ -46,13 +48,14 @@ impl TableView {
     pub(crate) fn new(
         reader: &Arc<TableReader>,
         source: &Arc<TableSnapshot>,
-        commits: Option<&Arc<Commits>>,
+        changes: Option<(&Arc<Commits>, ChangesView)>,
         mapping: Option<Arc<Mapping>>,
     ) -> Self {
         Self {
             reader: Arc::clone(reader),
             source: Arc::clone(source),
-            commits: commits.cloned(),
+            commits: changes.map(|(commits, _)| Arc::clone(commits)),
+            is_feed: changes.is_some_and(|(_, request)| request.wanted == ChangesOf::Rows),
             mapping,
             slots: None,
         }

@@ -4,6 +4,7 @@
 //! each named column's identity and type, and a version where one differs is closed. Masked and excluded columns may come
 //! and go (`hidden`), and a recorded conversion keeps a column's identity (`converted`).
 
+mod changes;
 mod converted;
 mod hidden;
 
@@ -11,6 +12,8 @@ use crate::error::internal;
 use crate::filter::{fields_on, name_of};
 use crate::policy::Policy;
 use crate::projection::is_within;
+pub use changes::{SchemaChanges, changes, without_hidden};
+pub use hidden::Suspect;
 use hidden::{DIGEST_LEN, Hidden};
 use lakeport_diagnostics::Code;
 use lakeport_metadata::control::{Restrictions, TableOptions};

@@ -10,6 +10,7 @@ use lakeport_table_read::low_level::IcebergFacts;
 use lakeport_table_read::{
     ColumnMapping, Error, Pruning, TableMetadata, TableSchema, delta_schema,
 };
+use serde_json::{Value, json};
 use std::sync::Arc;
 
 /// The rules of a shared table, applied to the schema of one version.
@@ -86,6 +87,17 @@ impl Policy {
 
     pub fn table_id(&self) -> &str {
         &self.source_metadata.id
+    }
+
+    /// Describes a condition on this version's columns: its text, its values, and which stored columns its names mean.
+    pub fn meaning_of(&self, condition: &Condition) -> Value {
+        let stored = |field: &Field| {
+            if self.iceberg_table.is_some() { json!(field.id) } else { json!(field.physical) }
+        };
+        let paths = condition.columns.iter().map(|path| filter::fields_on(&self.fields, path));
+        let columns: Vec<Vec<Value>> =
+            paths.map(|fields| fields.into_iter().map(stored).collect()).collect();
+        json!([condition.hash.to_hex().as_str(), columns])
     }
 }
 

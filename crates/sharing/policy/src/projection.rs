@@ -1,6 +1,10 @@
 //! The column list, exclusions and masks: which columns and nested fields recipients get, and with which values.
 //! All of them name the source's columns. The names and the order of a shared view apply last.
 
+mod withheld;
+
+pub use withheld::WithheldNames;
+
 use crate::filter::{ColumnPath, fields_on};
 use crate::mask;
 use arrow::array::ArrayRef;
@@ -240,6 +244,14 @@ impl Projection {
         };
         if let Some(view) = &options.view {
             projection.apply_view(source, &view.columns)?;
+        }
+        let mut has_comments = false;
+        for field in source {
+            field.walk(&mut |field| has_comments |= field.comment().is_some());
+        }
+        if has_comments {
+            let withheld = WithheldNames::new(source, &projection);
+            projection.fields.iter_mut().for_each(|field| withheld.remove_comments(field));
         }
         Ok(projection)
     }

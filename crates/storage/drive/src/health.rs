@@ -37,19 +37,6 @@ impl DriveState {
             Self::Failed { .. } => "failed",
         }
     }
-
-    /// The value of the gauge `lakeport_drive_state`: 1 ok, 2 full, 3 starting, 4 closed, 5 slow,
-    /// 0 failed.
-    pub(crate) fn gauge(&self) -> f64 {
-        match self {
-            Self::Failed { .. } => 0.0,
-            Self::Ok => 1.0,
-            Self::Full => 2.0,
-            Self::Starting => 3.0,
-            Self::Closed => 4.0,
-            Self::Slow { .. } => 5.0,
-        }
-    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -74,7 +61,7 @@ pub(crate) struct Health {
 
 impl Health {
     pub(crate) fn starting(label: String) -> Self {
-        let health = Self {
+        Self {
             label,
             phase: watch::Sender::new(Phase::Starting),
             failure: Mutex::new(None),
@@ -82,9 +69,7 @@ impl Health {
             write_errors: AtomicU32::new(0),
             read_failed: AtomicBool::new(false),
             slow: AtomicBool::new(false),
-        };
-        health.publish();
-        health
+        }
     }
 
     pub(crate) fn state(&self) -> DriveState {
@@ -115,7 +100,6 @@ impl Health {
             } else {
                 tracing::info!(drive = %self.label, "drive is no longer slow")
             }
-            self.show(&state);
         }
         state
     }
@@ -134,7 +118,6 @@ impl Health {
             tracing::error!(drive = %self.label, reason, "drive failed");
             *failure = Some(reason);
         }
-        self.publish();
         // Wakes whoever waits for the start to end.
         self.phase.send_modify(|_| {});
     }
@@ -145,12 +128,10 @@ impl Health {
                 *phase = Phase::Ready;
             }
         });
-        self.publish();
     }
 
     pub(crate) fn set_closed(&self) {
         self.phase.send_replace(Phase::Closed);
-        self.publish();
     }
 
     pub(crate) fn set_full(&self, full: bool) {
@@ -160,7 +141,6 @@ impl Health {
             } else {
                 tracing::info!(drive = %self.label, "drive has free space again")
             }
-            self.publish();
         }
     }
 
@@ -190,13 +170,5 @@ impl Health {
     /// Whether the map may be asked.
     pub(crate) fn is_started(&self) -> bool {
         *self.phase.borrow() == Phase::Ready
-    }
-
-    fn publish(&self) {
-        self.show(&self.state());
-    }
-
-    fn show(&self, state: &DriveState) {
-        metrics::gauge!("lakeport_drive_state", "drive" => self.label.clone()).set(state.gauge());
     }
 }

@@ -44,7 +44,6 @@ impl Drive {
             let mut state = self.reclaim.lock().await;
             self.look_after_failed_read().await?;
             self.space.refresh(&self.device).await?;
-            self.publish_space();
             if !self.has_durable_map().await? {
                 return Ok(MaintenanceRound::default());
             }
@@ -131,16 +130,6 @@ impl Drive {
         }
         state.idle_at = Some(now);
         Ok(MaintenanceRound::default())
-    }
-
-    fn publish_space(&self) {
-        let space = self.space();
-        let label = self.label();
-        #[expect(clippy::cast_precision_loss, reason = "a gauge")]
-        let value = |bytes: u64| bytes as f64;
-        metrics::gauge!("lakeport_drive_used_bytes", "drive" => label.clone())
-            .set(value(space.live_bytes + space.reclaimable_bytes));
-        metrics::gauge!("lakeport_drive_free_bytes", "drive" => label).set(value(space.free_bytes));
     }
 
     /// Runs maintenance for as long as somebody holds the drive.

@@ -12,9 +12,6 @@ use lakeport_types::{IndexGroupId, PlacementGroupId};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// The number of possible margins: a write has at most 16 shards, and needs at least one.
-const MARGINS: usize = 16;
-
 /// Counts the findings of one write, which takes `needed` good shards to read.
 pub(crate) fn count(census: &mut Census, found: &[ShardFinding], needed: usize) {
     let mut good = 0;
@@ -63,24 +60,6 @@ pub(crate) fn merge(total: &mut Census, part: &Census) {
         *sum += n;
     }
     total.least_margin = total.least_margin.into_iter().chain(part.least_margin).min();
-}
-
-fn publish(census: &Census) {
-    for (finding, n) in [
-        ("missing", census.missing),
-        ("owed", census.backlogged),
-        ("damaged", census.damaged),
-        ("unknown", census.unknown),
-        ("on_previous", census.on_previous),
-    ] {
-        metrics::gauge!("lakeport_census_shards", "finding" => finding).set(n as f64);
-    }
-    metrics::gauge!("lakeport_census_writes", "margin" => "-1").set(census.unreadable as f64);
-    // Empty margins are set too, or they would keep the values of an earlier census.
-    for margin in 0..MARGINS {
-        let n = census.margins.get(margin).copied().unwrap_or(0);
-        metrics::gauge!("lakeport_census_writes", "margin" => margin.to_string()).set(n as f64);
-    }
 }
 
 impl Shared {
@@ -135,11 +114,6 @@ impl Shared {
             let counted = pass.dispatch(&map, groups, &homes, job).await;
             counted.map_err(|error| error.to_string())?;
         }
-        job.update(|view| {
-            if let Some(census) = &view.census {
-                publish(census);
-            }
-        });
         Ok(())
     }
 }

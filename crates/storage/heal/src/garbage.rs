@@ -3,7 +3,7 @@
 use crate::grace::Space;
 use crate::healer::Shared;
 use crate::job::{JobKind, state_of};
-use lakeport_jobs::{Failure, Job as Task, Round};
+use lakeport_jobs::{Failure, Gauges, Job as Task, Round};
 use lakeport_metadata::Freshness;
 use lakeport_metadata::control::{ClusterMap, ControlView};
 use lakeport_object::Error;
@@ -56,6 +56,7 @@ impl Shared {
             task.round_after(pause, async {
                 let (view, map) = self.control(Freshness::Confirmed).await?;
                 if view.is_restore_pending() {
+                    task.report(Gauges::default());
                     return Ok(());
                 }
                 // Never fall back to the default, because an operator may have set a longer grace.
@@ -65,7 +66,7 @@ impl Shared {
                 let kept_since = hold.map_or(Ok(None), |hold| hold(&view))?;
                 drop(view);
                 pause = space.pause(self.settings.garbage_every);
-                self.garbage_round(&map, space.grace(usual), kept_since, &mut walked).await
+                self.garbage_round(&task, &map, space.grace(usual), kept_since, &mut walked).await
             })
             .await;
         }
@@ -73,12 +74,14 @@ impl Shared {
 
     async fn garbage_round(
         &self,
+        task: &Task,
         map: &ClusterMap,
         grace: Duration,
         kept_since: Option<TimestampMs>,
         walked: &mut HashMap<IndexGroupId, Walked>,
     ) -> Result<(), Failure> {
         let mut waiting = 0u64;
+        let mut counted = Vec::new();
         let mut result = Ok(());
         let mut oldest: Option<TimestampMs> = None;
         for home in map.index_groups.keys().copied() {
@@ -93,13 +96,17 @@ impl Shared {
                 Err(error) => result = Err(format!("index group {home}: {error}").into()),
             }
             if let Ok(queue) = self.engine.garbage_queue(home).await {
+                counted.push(home);
                 waiting += queue.writes;
                 oldest = oldest.into_iter().chain(queue.oldest).min();
             }
         }
         let age_s = oldest.map_or(0, |at| self.clock.wall().secs().saturating_sub(at.secs()));
-        metrics::gauge!("lakeport_garbage_writes_waiting").set(waiting as f64);
-        metrics::gauge!("lakeport_garbage_oldest_seconds").set(age_s as f64);
+        let mut gauges = Gauges::default();
+        gauges.set("lakeport_garbage_writes_waiting", &[], waiting as f64);
+        gauges.set("lakeport_garbage_oldest_seconds", &[], age_s as f64);
+        let duties = Arc::clone(&self.duties);
+        task.report_while(gauges, move || counted.iter().all(|home| duties.tends(*home)));
         result
     }
 

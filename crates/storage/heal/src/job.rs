@@ -214,7 +214,6 @@ impl Job {
             let left = view.groups_total.saturating_sub(view.groups_done);
             view.eta_s = elapsed_ms.checked_mul(left).map(|t| t / view.groups_done / 1_000);
         });
-        self.publish();
     }
 
     /// Sets the progress over all groups to `done / of`, and updates the estimate of the remaining
@@ -226,34 +225,22 @@ impl Job {
             let left_ms = elapsed_ms.checked_mul(of.saturating_sub(done));
             view.eta_s = left_ms.map(|ms| ms / done.max(1) / 1_000);
         });
-        self.publish();
     }
 
-    /// Publishes the progress of a visible job in this node's metrics.
-    fn publish(&self) {
-        let inner = self.jobs.inner.lock();
-        let mut visible = inner.jobs.iter().filter(|job| job.is_visible());
-        let Some(job) = visible.find(|job| job.id == self.id) else {
-            return;
-        };
-        let view = &job.view;
-        let work = job.view.kind.to_string();
-        let is_over = view.ended_ms != 0;
-        let total = view.groups_total.max(1);
-        let part = if is_over { 1.0 } else { view.groups_done as f64 / total as f64 };
-        metrics::gauge!("lakeport_job_progress_ratio", "work" => work.clone()).set(part);
-        let to_go = view.eta_s.unwrap_or(0);
-        metrics::gauge!("lakeport_job_eta_seconds", "work" => work).set(to_go as f64);
-    }
-
+    /// Ends the job. One that has left shards unhealed or objects lost has failed, although it ran to its end.
     pub(crate) fn end(&self, state: JobState, now: TimestampMs) {
         self.has_ended.store(true, Ordering::Relaxed);
         self.update(|view| {
-            view.state = state;
+            let has_left_work = view.shards_left > 0 || view.writes_lost > 0;
+            let is_short = state == JobState::Done && has_left_work;
+            if is_short && view.message.is_empty() {
+                "some objects could not be rebuilt: see the log of the job's node"
+                    .clone_into(&mut view.message);
+            }
+            view.state = if is_short { JobState::Failed } else { state };
             view.ended_ms = now.0;
             view.eta_s = None;
         });
-        self.publish();
         // While a drive is down, every round visits the same writes and heals none. Such rounds are
         // dropped, or they would evict all other finished jobs.
         let is_idle = |job: &Entry| {

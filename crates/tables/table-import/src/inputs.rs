@@ -101,9 +101,7 @@ impl Finder<'_> {
         let mut inputs = Vec::new();
         for word in words {
             if word == "-" {
-                let name = self.options.stdin_name.clone();
-                let name = name.unwrap_or_else(|| Code::StandardInput.advice());
-                self.add_stream(io::stdin().lock(), &name, &mut inputs)?;
+                self.add_stream(io::stdin().lock(), &self.name_of(word), &mut inputs)?;
             } else if let Some(objects) = self.downloaded.iter().find(|d| d.word == *word) {
                 self.add_objects(objects, &mut inputs)?;
             } else if word.contains("://") && !Path::new(word).exists() {
@@ -123,7 +121,8 @@ impl Finder<'_> {
             }
         }
         if inputs.is_empty() {
-            let message = format!("no data found in {}", words.first().map_or("", String::as_str));
+            let name = self.name_of(words.first().map_or("", String::as_str));
+            let message = format!("no data found in {name}");
             return Err(Problem::new(
                 message,
                 "name Parquet, CSV or JSON files that are not empty",
@@ -132,6 +131,14 @@ impl Finder<'_> {
         }
         self.ask_about_skipped(&inputs);
         Ok(inputs)
+    }
+
+    /// Names an argument in messages.
+    fn name_of(&self, word: &str) -> String {
+        if word != "-" {
+            return word.to_owned();
+        }
+        self.options.stdin_name.clone().unwrap_or_else(|| Code::StandardInput.advice())
     }
 
     /// By Hadoop's convention, a name that starts with `_` is no data. With the extension of the data files, it may be.

@@ -34,6 +34,10 @@ pub enum Error {
     )]
     FilesDeleted { version: u64 },
     #[error(
+        "the table's owner has erased rows, and version {version} can no longer be read: reload the table, and give a stream a new checkpoint"
+    )]
+    RowsErased { version: u64 },
+    #[error(
         "a data file of version {version} was overwritten under its name, so its rows are lost: read the latest version, and give a stream a new checkpoint"
     )]
     FilesOverwritten { version: u64 },
@@ -173,6 +177,7 @@ impl HasClass for Error {
             | Self::TooManyVersions { .. }
             | Self::Expired { .. }
             | Self::FilesDeleted { .. }
+            | Self::RowsErased { .. }
             | Self::FilesOverwritten { .. }
             | Self::ChangesUnavailable { .. }
             | Self::ChangesExpired { .. }

@@ -279,7 +279,8 @@ def test_change_data_feed(shared, bucket, feed, use_delta_format):
     own = pa.table(table.load_cdf(starting_version=2, ending_version=3).read_all()).to_pylist()
     found = read(starting_timestamp=times[2], ending_timestamp=times[4])
     assert changed(found.to_dict("records")) == changed(own)
-    for wrong in ({"starting_version": 8}, {"starting_version": 3, "ending_version": 2}, {"ending_version": 2},
+    assert read(starting_version=8).empty
+    for wrong in ({"starting_version": 9}, {"starting_version": 3, "ending_version": 2}, {"ending_version": 2},
                   {"starting_timestamp": "2100-01-01T00:00:00Z"}, {"starting_version": 1, "ending_timestamp": times[0]}):
         with pytest.raises(requests.HTTPError) as e:
             read(**wrong)
@@ -329,7 +330,8 @@ def test_following_a_table(shared, numbers, bucket, storage_options):
     assert kinds(lines) == [("add", 2)]
     _, lines = query(profile, "numbers", {"startingVersion": 4}, **{"delta-sharing-capabilities": "responseformat=delta"})
     assert [list(file["deltaSingleAction"]) for file in files(lines)] == [["remove"]]
-    behind, _ = query(profile, "numbers", {"startingVersion": 5})
+    assert kinds(query(profile, "numbers", {"startingVersion": 5})[1]) == []
+    behind, _ = query(profile, "numbers", {"startingVersion": 6})
     assert behind.status_code == 400 and "the latest is 4" in behind.text
     feed = requests.get(profile.url(f"shares/{profile.share}/schemas/s/tables/numbers/changes?startingVersion=0"), headers=profile.headers())
     assert feed.status_code == 400 and "delta.enableChangeDataFeed" in feed.json()["message"]

@@ -53,8 +53,11 @@ def test_nothing_after_the_published_version_exists(store, options):
         assert by_datafusion(reader.iceberg(table))["id"] == [1, 2]
         assert reader.markers(table) == {"MKnote00001", "MKnote00002"}
         assert reader.ask(table, "version").headers["delta-table-version"] == str(version)
-        for body in {"version": version + 1}, {"startingVersion": version + 1}:
+        for body in ({"version": version + 1}, {"startingVersion": version + 1, "endingVersion": version + 1},
+                     {"startingVersion": version + 2}):
             assert reader.ask(table, **body).status_code == 400
+        later = reader.ask(table, startingVersion=version + 1)
+        assert "MK" not in later.text and (later.status_code == 400 if "off" in options else len(later.text.splitlines()) == 2)
         assert reader.ask(table, f"version?startingTimestamp={between}").status_code == 400
         if "off" not in options:
             assert reader.pandas(table, timestamp="2100-01-01T00:00:00Z") == rows_of(rows(1, 2))

@@ -3,6 +3,7 @@
 use super::changes::{Changes, LockChange};
 use super::columns::Columns;
 use super::tables::TableRead;
+use super::usage::{Listing, Purpose};
 use crate::authn::principal::Principal;
 use crate::files::grant::Grant;
 use http::Method;
@@ -117,6 +118,9 @@ pub struct Event {
     /// The table that a user reads.
     pub table: Option<TableRead>,
     pub columns: Option<Box<Columns>>,
+    /// The files in the response to a query.
+    pub listing: Option<Listing>,
+    pub purpose: Option<Purpose>,
     /// The last denial.
     pub denial: Option<Denial>,
     pub reason: Option<String>,
@@ -187,7 +191,11 @@ impl Event {
         let is_rotation =
             self.action == Some(Action::SharingRotateToken) && self.token_id.is_some();
         let is_authenticated = self.principal.is_some() || is_rotation;
-        if self.method.is_safe() || !is_authenticated || self.login.is_some() {
+        // An activation link begins the overlap of a rotation.
+        if self.login.is_some() {
+            return self.api == Api::Sharing && !self.changes.is_empty();
+        }
+        if self.method.is_safe() || !is_authenticated {
             return false;
         }
         match self.api {
@@ -230,7 +238,7 @@ impl Event {
             Some(Action::SharingQueryTable | Action::SharingQueryTableChanges)
         );
         match self.api {
-            _ if self.login.is_some() => Some(Kind::Login),
+            _ if self.login.is_some() && !self.is_change() => Some(Kind::Login),
             Api::File => Some(Kind::Read),
             Api::S3 if self.grant.is_some() => Some(Kind::Read),
             Api::Sharing if self.is_change() => Some(Kind::Admin),

@@ -11,12 +11,14 @@ mod columns;
 mod event;
 mod tables;
 mod trace;
+mod usage;
 
 pub use changes::{Changes, LockChange, bucket_policy, changes, lock, part, retract_changes};
 pub use columns::{Columns, Exposure, all_columns_visible, columns};
 pub use event::{Api, Denial, Event, Kind};
 pub use tables::{Source, TableRead, Through, source_read, table_read};
 pub(crate) use trace::Trace;
+pub use usage::{Listed, Listing, Purpose, doctor_token_id, is_doctor_token, listing, purpose};
 
 use crate::authn::principal::Principal;
 use crate::authz::authorize::Denied;

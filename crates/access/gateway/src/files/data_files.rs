@@ -31,7 +31,7 @@ use std::time::Instant;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc2822;
 
-const FILE_DELETED: &str = "This data file of the shared table was deleted. A stream must reload the table, with a new \
+const FILE_DELETED: &str = "This data file of the shared table was deleted, or its owner has erased rows. A stream must reload the table, with a new \
     checkpoint. Query the table again. If it still lists the \
                             file, ask the provider to restore the file or an earlier version of the table.";
 

@@ -27,7 +27,7 @@ pub const VIRTUAL_VECTORS: &str = "/_lakeport/dv/";
 pub const REWRITTEN_FILES: &str = "/_lakeport/rewritten/";
 
 const EVICTED: &str = "This rewritten file of the shared table was evicted from the cache and cannot be recreated, its \
-                       source was deleted, or another release of the store listed it. Query the table again. If that does \
+                       source was deleted, its owner has erased rows, or another release of the store listed it. Query the table again. If that does \
                        not help, a stream must reload the table, with a new checkpoint.";
 
 #[async_trait]

@@ -1,24 +1,29 @@
 import { admin } from "../api.js";
 import { chart } from "../chart.js";
 import { fields, input, select } from "../dialog.js";
-import { card, empty, go, h, heading, later, link, linkButton, muted, notice, route, stats } from "../dom.js";
+import { card, empty, go, h, heading, later, link, linkButton, muted, notice, route, stats, tabs } from "../dom.js";
 import { bytes, count, duration, sum, time, who } from "../format.js";
 import { grid } from "../grid.js";
+import { usageTab, withRemoval } from "./usage.js";
 
 /** The title, the interval of the charts, and its length in minutes. */
 const PERIODS = {
   "1h": ["Last hour", "2m", 2],
+  today: ["Today", "1h", 60],
   "24h": ["Last 24 hours", "1h", 60],
   "7d": ["Last 7 days", "6h", 360],
   "30d": ["Last 30 days", "1d", 1440],
 };
+const NO_RECIPIENT = "(no valid credentials)";
 const SERIES_MAX = 5;
 const FILES_EXACT_MAX = 255;
 
 export const warnings = (response) => (response.warnings ?? []).map(({ message }) => notice("warn", message));
 const refused = (one) => one.denied + one.throttled + one.failed;
-const recipientOf = (one) => (one.recipient?.startsWith("token:") && one.description) || one.recipient || "unknown";
-const filterOf = ({ period, share, recipient }) => ({ since: period, share: share || undefined, recipient: recipient || undefined });
+const recipientOf = (one) => (one.recipient?.startsWith("token:") && one.description) || one.recipient || NO_RECIPIENT;
+const seriesOf = (one) => `${recipientOf(one)}${one.recipientRemoved ? " (removed)" : ""}`;
+const sinceOf = (period) => (period === "today" ? new Date(new Date().setHours(0, 0, 0, 0)).toISOString() : period);
+const filterOf = ({ period, share, recipient }) => ({ since: sinceOf(period), share: share?.trim() || undefined, recipient: recipient?.trim() || undefined });
 
 /** Bytes and percentiles of latency over time, for the largest shares or recipients. */
 export async function activityCharts(view, { isBrief } = {}) {
@@ -27,7 +32,7 @@ export async function activityCharts(view, { isBrief } = {}) {
   const step = minutes * 60_000;
   const first = Math.floor(Date.parse(since) / step) * step;
   const times = Array.from({ length: Math.floor((Date.parse(until) - first) / step) + 1 }, (_, n) => first + n * step);
-  const groups = [...Map.groupBy(summary, view.by === "recipient" ? recipientOf : (one) => one.share)];
+  const groups = [...Map.groupBy(summary, view.by === "recipient" ? seriesOf : (one) => one.share)];
   groups.sort((a, b) => sum(b[1], (one) => one.bytes) - sum(a[1], (one) => one.bytes));
   if (groups.length > SERIES_MAX) groups.push(["all others", groups.splice(SERIES_MAX).flatMap(([, rows]) => rows)]);
   const series = (value) => groups.map(([name, rows]) => {
@@ -57,7 +62,7 @@ export function activityGrid(rows, options) {
   return grid("activity", [
     { title: "Share", value: (one) => one.share, cell: (one) => link(one.share, ["shares", one.share]) },
     { title: "Table", value: (one) => one.table && `${one.schema}.${one.table}`, cell: (one) => (one.table ? `${one.schema}.${one.table}` : muted("listings")) },
-    { title: "Recipient", value: recipientOf, cell: (one) => who(recipientOf(one)) },
+    { title: "Recipient", value: seriesOf, cell: (one) => withRemoval(who(recipientOf(one)), one.recipientRemoved) },
     number("Queries", (one) => one.queries),
     number("Files", (one) => one.files, (n) => `${n > FILES_EXACT_MAX ? "≈ " : ""}${count(n)}`),
     number("Bytes", (one) => one.bytes, bytes),
@@ -86,7 +91,7 @@ export async function activity(view) {
   ];
 }
 
-export function activityPage(_, query) {
+function requestsTab(query) {
   const view = { ...query, period: Object.hasOwn(PERIODS, query.period) ? query.period : "24h", by: query.by === "recipient" ? "recipient" : "share" };
   const onsubmit = (event) => {
     event.preventDefault();
@@ -98,5 +103,10 @@ export function activityPage(_, query) {
     input("Share", "share", { value: view.share, placeholder: "All" }),
     input("Recipient", "recipient", { value: view.recipient, placeholder: "All" }),
     h("button.primary.beside-fields", { type: "submit" }, "Show")));
-  return [heading("Activity", { subtitle: "Who reads what, and how fast, over all nodes." }), filters, later(() => activity(view))];
+  return [filters, later(() => activity(view))];
 }
+
+export const activityPage = (_, query) => [
+  heading("Activity", { subtitle: "Who reads what, and how fast, over all nodes. The doctor and your previews are only in the audit log." }),
+  tabs({ Requests: () => requestsTab(query), Usage: () => usageTab(query) }, ["activity"], query),
+];

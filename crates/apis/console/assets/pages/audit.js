@@ -16,7 +16,7 @@ const EVENTS = [["admin", "Admin changes"], ["login", "Logins"], ["table", "User
 const TEXT_FILTERS = [["principal", "User"], ["recipient", "Recipient"], ["share", "Share"], ["table", "Table"], ["column", "Column"], ["address", "Address"], ["text", "Text"]];
 const any = (values) => [["", "Any"], ...values];
 
-const callerOf = (record) => record.principal ?? record.recipient ?? record.user ?? "anonymous";
+const callerOf = (record) => record.principal ?? record.tokenDescription ?? record.recipient ?? record.user ?? "anonymous";
 
 function targetOf({ share, schema, table, source, principal, user, resource, path }) {
   if (share) return [share, schema, table].filter(Boolean).join(".");
@@ -95,7 +95,7 @@ async function results(wanted) {
   const view = grid("audit records", [
     { title: "Time", value: (record) => record.time, cell: (record) => time(record.time) },
     { title: "Outcome", value: (record) => record.outcome, cell: (record) => badge(record.outcome, TONES[record.outcome]) },
-    { title: "Who", value: callerOf, cell: (record) => [who(callerOf(record)), h("small.below", null, record.address)] },
+    { title: "Who", value: callerOf, cell: (record) => [who(callerOf(record)), ["doctor", "preview"].includes(record.purpose) && [" ", badge(record.purpose)], h("small.below", null, record.address)] },
     { title: "Action", value: (record) => record.action ?? record.method, cell: actionCell },
     { title: "Target", value: targetOf },
     actionColumn((record) => button("Details", () => showDetails(record))),

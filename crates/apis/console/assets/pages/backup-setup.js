@@ -29,10 +29,11 @@ export async function setUpBackups(old, basis) {
   if (!await crypto.subtle?.generateKey("X25519", false, ["deriveBits"]).catch(() => null)) {
     throw new ApiError("this browser can't process the backup key here", { remedy: "open the console over HTTPS in a current browser, or run lakeport admin backup configure" });
   }
-  const ofS3 = h("div.stack", { hidden: !old?.endpoint },
-    fields(input("Endpoint", "endpoint", { value: old?.endpoint }), input("Region", "region", { placeholder: "us-east-1" })),
-    fields(input("Access key", "accessKey"), input("Secret key", "secretKey", { type: "password", autocomplete: "new-password" })));
-  const oninput = ({ target }) => (ofS3.hidden = !target.value.startsWith("s3://"));
+  const ofS3 = h("fieldset.stack", { hidden: !old?.endpoint, disabled: !old?.endpoint },
+    fields(input("Endpoint", "endpoint", { required: true, type: "url", value: old?.endpoint }), input("Region", "region", { value: old?.region, placeholder: "us-east-1" })),
+    fields(input("Access key", "accessKey", { required: true }),
+      input("Secret key", "secretKey", { required: true, type: "password", autocomplete: "new-password", hint: old?.endpoint && "The store never shows it, so enter both again." })));
+  const oninput = ({ target }) => (ofS3.hidden = ofS3.disabled = !target.value.startsWith("s3://"));
   form("Set up backups", [
     input("Location", "location", { required: true, value: old?.location, oninput, hint: "A folder that all nodes share, or s3://BUCKET/PREFIX in another store." }),
     ofS3,
@@ -42,7 +43,7 @@ export async function setUpBackups(old, basis) {
     row(button("Generate a key file", () => saveFile("backup.key", `${toHex(crypto.getRandomValues(new Uint8Array(32)))}\n`)), old && muted("Earlier backups still need their own key.")),
   ], "Save", async (data) => {
     const { key, location, every, keep, ...s3 } = Object.fromEntries([...data].filter(([, value]) => value));
-    const spec = { location, every, keep: Number(keep), recipient: await recipientOf(key), ...(!ofS3.hidden && s3) };
+    const spec = { location, every, keep: Number(keep), recipient: await recipientOf(key), ...s3 };
     await change("PUT", "/backup", spec, basis).catch(async (error) => {
       if (error.code !== "BackupKeyDiffers") throw error;
       await ask("Change the backup key?", [

@@ -8,6 +8,7 @@ import { bytes, count, time } from "../format.js";
 import { grid } from "../grid.js";
 import { may, mayCreateTables, mayOpen } from "../permissions.js";
 import { namespaceGrants } from "./grants.js";
+import { deleteButton } from "./namespaces.js";
 import { restoreButton } from "./table-restore.js";
 
 /** Entries of one node in the tree. The list has all. */
@@ -128,8 +129,10 @@ export async function folderPage(folder, query) {
     ...statisticsColumns(),
     mayOpen("shares") && { title: "Shares", value: (table) => shareNames(uses.get(keyOf(table))).join(", "), cell: (table) => (uses.has(keyOf(table)) ? shareLinks(uses.get(keyOf(table))) : muted("–")) },
   ].filter(Boolean), [], { ifEmpty, search, onShow, style: "compact" });
+  const removal = h("span");
   const status = watchInventory((found) => {
     fill(ifEmpty, noTables(found, target));
+    fill(removal, folder.length > 0 && deleteButton(folder, found)).hidden = !removal.firstChild;
     view.setRows(found.tables.filter((table) => startsWith(table.folder, folder)));
   });
   const list = card(null, [status, view]);
@@ -142,6 +145,7 @@ export async function folderPage(folder, query) {
       crumbs: folder.length > 0 && folderCrumbs(folder.slice(0, -1)),
       subtitle: !folder.length && "The tables and views that you may use.",
       buttons: [
+        removal,
         button("Refresh", refresh),
         may("s3tables:ListTables", "s3tables:DeleteTable", "s3:ListBucket") && linkButton("Dropped tables", ["tables", "dropped", ...folder.slice(0, 1)]),
         restoreButton("Restore a table", { bucket: folder[0] }),

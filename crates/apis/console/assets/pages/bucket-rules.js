@@ -61,7 +61,7 @@ async function encryption(bucket, can) {
 async function objectLock(bucket) {
   const { xml } = await configuration(bucket, "object-lock");
   const [mode, days, years] = ["Mode", "Days", "Years"].map((name) => xmlText(xml, name));
-  return card("Object Lock", mode ? `${mode} for ${days ? `${days} days` : `${years} years`} by default` : xml ? "On, without a default retention" : "Off");
+  return card("Object Lock", mode ? `${mode} for ${days ? plural(Number(days), "day") : plural(Number(years), "year")} by default` : xml ? "On, without a default retention" : "Off");
 }
 
 async function quota(bucket, can) {

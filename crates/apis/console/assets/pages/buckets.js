@@ -13,6 +13,7 @@ import { listVersions } from "../versions.js";
 import { maySeeRules, rulesPage } from "./bucket-rules.js";
 import { objectPage } from "./object.js";
 import { deleteFolder, deleteObject, purgeObject, restoreObject } from "./object-edits.js";
+import { restoreObjectsButton } from "./table-restore.js";
 
 function createBucket() {
   const name = input("Name", "name", { required: true, hint: "3 to 63 lower-case letters, digits, dots and hyphens." });
@@ -62,7 +63,7 @@ async function bucketList() {
     ? empty("No buckets yet", "A bucket holds objects, such as the files of Delta tables.", create())
     : empty("You may not list buckets", "You can still open one that your policies allow.", button("Open bucket", openBucket));
   return [
-    heading("Buckets", { subtitle: "Browse, upload and download objects.", buttons: create("primary") }),
+    heading("Buckets", { subtitle: "Browse, upload and download objects.", buttons: [restoreObjectsButton(), create("primary")] }),
     card(null, grid("buckets", [
       { title: "Name", value: ({ name }) => name, cell: ({ name }) => row(link(name, ["buckets", name]), isWarehouse.has(name) && badge("warehouse", "info")) },
       ...usageColumns(usage),
@@ -176,6 +177,7 @@ async function folderPage(bucket, prefix, deleted) {
       buttons: [
         maySeeRules(canOnBucket) && linkButton("Rules", ["buckets", bucket, "rules"]),
         deleted ? linkButton("Hide deleted", ["buckets", bucket], { prefix }) : mayListVersions && showDeleted(),
+        restoreObjectsButton(prefix ? `${bucket}/${prefix}` : bucket),
         button("Go to folder", jump),
         uploader("Upload folder", { isFolder: true }),
         uploader("Upload files", { style: "primary" }),

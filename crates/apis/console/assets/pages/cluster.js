@@ -10,6 +10,8 @@ const TONES = { ok: "good", done: "good", running: "info", draining: "warn", sus
 const JOBS = { heal: "Heal", debts: "Heal backlog", orphans: "Orphan search", move: "Rebalance", scrub: "Scrub", census: "Verify", restripe: "Restripe" };
 
 const state = (name) => badge(name, TONES[name]);
+/** Text in backticks is a command. */
+const withCommands = (text) => (text[0].toUpperCase() + text.slice(1)).split("`").map((part, n) => (n % 2 ? h("code", null, part) : part));
 const isPresent = (drive) => !["replaced", "removed"].includes(drive.state);
 
 /** Of the drives that respond, with each file system counted once. */
@@ -30,13 +32,11 @@ export function healthNotice({ cluster_ok: isOk, reasons, can_lose_drives: drive
     margin = margin.slice(0, -1) + (disks ? `, but only ${plural(disks, "disk")}: drives share disks.` : ", but no disk: drives share a disk, so no disk failure is survived.");
   }
   if (!drives) margin = drives == null ? "How much can be lost is unknown." : "The next drive failure loses data.";
-  return notice(tone, h("strong", null, word), isOk && ` ${margin}`, [...reasons, ...zoneLines(zones)].map((reason) => h("p", null, reason)));
+  return notice(tone, h("strong", null, word), isOk && ` ${margin}`, [...reasons, ...zoneLines(zones)].map((reason) => h("p", null, withCommands(reason))));
 }
 
-/** Text in backticks is a command. */
 function noticesCard(notices) {
-  const line = (text) => (text[0].toUpperCase() + text.slice(1)).split("`").map((part, n) => (n % 2 ? h("code", null, part) : part));
-  return notices.length > 0 && card("Suggestions and notices", bullets(notices.map(line)));
+  return notices.length > 0 && card("Suggestions and notices", bullets(notices.map(withCommands)));
 }
 
 function zoneLines(zones) {
@@ -77,7 +77,10 @@ function status(info) {
 }
 
 function jobProgress(job) {
-  if (job.state !== "running") return [job.writesLost > 0 && badge(`${job.writesLost} lost`, "bad"), muted(job.message || `${plural(job.writes, "object")}, ${bytes(job.bytes)}`)];
+  if (job.state !== "running") {
+    const left = [job.writesLost > 0 && badge(`${job.writesLost} lost`, "bad"), job.shardsLeft > 0 && badge(`${plural(job.shardsLeft, "shard")} not healed`, "warn")];
+    return [left, " ", muted(job.message || `${plural(job.writes, "object")}, ${bytes(job.bytes)}`)];
+  }
   return [meter(`Progress of job ${job.id}`, job.groupsDone / job.groupsTotal), job.etaS > 0 && h("small", null, `${duration(job.etaS * 1000)} left`)];
 }
 

@@ -1,6 +1,6 @@
 // The maintenance of a table. A table of the catalog has its own jobs. A Delta table can also have it as an option of a share.
 
-import { admin, catalog, path } from "../api.js";
+import { admin, catalog, path, unlessDenied } from "../api.js";
 import { catalogPath, isDelta, isNamed } from "../catalog.js";
 import { basisOf, ensureUnchanged } from "../changes.js";
 import { ask, button, checkbox, confirm, form, input } from "../dialog.js";
@@ -65,6 +65,17 @@ async function catalogMaintenance(table, uses, can) {
     await catalog("PATCH", `${url}/${job.name}`, { value });
     go();
   });
+  const hasOwn = ({ name }) => Object.values(configuration[name].setBy).includes("table");
+  const reset = (job) => async () => {
+    const inherited = (await unlessDenied(catalog("GET", path`/warehouses/${table.warehouse}/maintenance`), null))?.configuration[job.name];
+    const isOn = inherited?.status === "enabled";
+    const result = !inherited ? "You may not see those." : isOn ? `It then runs on a schedule. ${job.effect} ${settingsText(inherited.settings[job.name]).join("; ")}.` : "It then has no schedule.";
+    confirm(`Reset ${job.title.toLowerCase()}?`, `The table follows the settings of its warehouse again. ${result}`, "Reset", async () => {
+      await unchanged(job);
+      await catalog("DELETE", `${url}/${job.name}`);
+      go();
+    }, (isOn || !inherited) && shared(job));
+  };
   const run = (job) => () => confirm(`Run ${job.title.toLowerCase()} now?`, `${job.effect} ${settingsText(job.settings).join("; ")}.`, "Run", async () => {
     await unchanged(job);
     const { status } = await catalog("POST", `${url}/${job.name}/run`, {});
@@ -78,7 +89,11 @@ async function catalogMaintenance(table, uses, can) {
     { title: "Job", cell: (job) => [job.title, settingsText(job.settings).map((text) => h("small.below", null, text))] },
     { title: "Schedule", cell: (job) => (job.isOn ? badge("on", "good") : badge("off")) },
     { title: "Last run", cell: (job) => [lastRun(job), notes(job.now)] },
-    actionColumn((job) => can("s3tables:PutTableMaintenanceConfiguration") && [button("Configure", configure(job), { subject: job.title }), button("Run now", run(job), { subject: job.title })]),
+    actionColumn((job) => can("s3tables:PutTableMaintenanceConfiguration") && [
+      hasOwn(job) && button("Reset", reset(job), { subject: job.title }),
+      button("Configure", configure(job), { subject: job.title }),
+      button("Run now", run(job), { subject: job.title }),
+    ]),
   ], jobs));
 }
 
@@ -97,7 +112,7 @@ async function shareMaintenance(table, uses) {
     { title: "Share", cell: (use) => link(use.share, ["shares", use.share]) },
     { title: "Compaction and checkpoints", cell: ({ table: { options } }) => (options?.maintenance ? badge(`every ${options.maintenance}`, "good") : badge("off")) },
     { title: "Last run", cell: lastRun },
-    actionColumn((use) => may(sharing("UpdateShare")) && button("Configure", () => editOptions(use.details, use.schema, use.table), { subject: use.share })),
+    actionColumn((use) => may(sharing("UpdateShare")) && button("Configure", () => editOptions(use.details, use.schema, use.table, { showsMore: true }), { subject: use.share })),
   ], rows));
 }
 

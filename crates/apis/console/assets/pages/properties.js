@@ -1,7 +1,7 @@
 // The properties of a recipient in forms.
 
 import { ApiError } from "../api.js";
-import { textarea } from "../dialog.js";
+import { input, textarea } from "../dialog.js";
 import { fill, h } from "../dom.js";
 
 const lines = (text) => text.split(/\r?\n/).filter((line) => line.trim());
@@ -26,18 +26,30 @@ export function propertiesOf(data, shown = {}) {
   return Object.fromEntries(all);
 }
 
+/** Refuses several values of a property that a filter of one of the shares compares with one value: the recipient could read nothing. */
+export function checkSingleValues(shares, properties = {}) {
+  for (const { name: share, singleValuedProperties = [] } of shares) {
+    const name = singleValuedProperties.find((one) => Object.hasOwn(properties, one) && new Set(properties[one]).size > 1);
+    if (name) throw new ApiError(`the share ${share} takes one value of the property ${name}`, { remedy: `keep one value, or ${useIn(name)}` });
+  }
+}
+
+const useIn = (name) => `write the share's filter with IN (current_recipient('${name}'))`;
+
 /** `update(shares, recipient)` asks for each property that the filters of the shares need and the recipient lacks. */
 export function neededProperties() {
   const [box, inputs] = [h("div.stack"), new Map()];
-  const inputOf = (name) => {
-    const hint = "A filter of the share selects rows by it. One value on each line.";
-    if (!inputs.has(name)) inputs.set(name, textarea(`Property ${name}`, `property:${name}`, { rows: 2, required: true, hint }));
-    return inputs.get(name);
+  const inputOf = (name, isSingle) => {
+    const [label, field, key] = [`Property ${name}`, `property:${name}`, `${isSingle} ${name}`];
+    const hint = `A filter of the share selects rows by it. ${isSingle ? `It takes one value. For several, ${useIn(name)}.` : "One value on each line."}`;
+    if (!inputs.has(key)) inputs.set(key, isSingle ? input(label, field, { required: true, hint }) : textarea(label, field, { rows: 2, required: true, hint }));
+    return inputs.get(key);
   };
   return Object.assign(box, {
     update(shares, { properties = {} } = {}) {
       const names = [...new Set(shares.flatMap((share) => share.requiredProperties ?? []))];
-      return fill(box, names.map((name) => (Object.hasOwn(properties, name) ? h("p.muted", null, `Its property ${name} is ${properties[name].join(", ")}.`) : inputOf(name))));
+      const isSingle = (name) => shares.some((share) => share.singleValuedProperties?.includes(name));
+      return fill(box, names.map((name) => (Object.hasOwn(properties, name) ? h("p.muted", null, `Its property ${name} is ${properties[name].join(", ")}.`) : inputOf(name, isSingle(name)))));
     },
   });
 }

@@ -1,8 +1,8 @@
-// Replication and backups. Restores of backups, off-site backups and changes of a site's role stay on the command line.
+// Replication and backups. Restores of backups, off-site backups, switchovers and forced promotions stay on the command line.
 
 import { CONFIRMED, admin, path } from "../api.js";
 import { basisOf, change } from "../changes.js";
-import { button, checkbox, confirm, fields, form, input } from "../dialog.js";
+import { button, checkbox, confirm, fields, form, input, show } from "../dialog.js";
 import { badge, card, empty, facts, go, h, heading, later, muted, notice, tabs, toast } from "../dom.js";
 import { bytes, count, duration, plural, time, words } from "../format.js";
 import { actionColumn, grid } from "../grid.js";
@@ -35,16 +35,21 @@ function addStandby() {
 
 async function replication() {
   const { role, standby, replicas = [], retainedBytes } = await admin("GET", "/replication");
+  const promote = () => confirm("Promote this standby?", "It becomes writable, and no longer follows its primary. That is refused while the primary still sends to it.", "Promote", async () => {
+    const { warnings = [] } = await admin("POST", "/replication/promote", {});
+    if (warnings.length) show("Promoted", warnings.map((text) => notice("warn", text)));
+    go();
+  });
   const site = card("This site", [standby?.error && notice("bad", standby.error), facts([
     ["Role", badge(role, role === "primary" ? "good" : "warn")],
     ["Deleted data kept for replicas", replicas.length > 0 && bytes(retainedBytes)],
     ["Data as of", standby && time(standby.dataAsOf, "–")],
     ["Last contact", standby && time(standby.heardAt)],
     ["Serves recipients", standby && (standby.servesRecipients ? "Yes" : "No")],
-  ])]);
+  ])], role === "standby" && may("admin:Replication") && button("Promote", promote));
   const buttons = (replica, { name, state } = replica) => may("admin:Replication") && [
     button(state === "paused" ? "Resume" : "Pause", () => changeReplica("PATCH", name, replica, { paused: state !== "paused" }), { subject: name }),
-    button("Remove", () => confirm(`Remove ${name}?`, "It keeps its data, and gets no more changes or revocations. Deleted data that this site keeps only for it is released.", "Remove",
+    button("Remove", () => confirm(`Remove ${name}?`, "It keeps its data, and gets no more changes or revocations. A standby stays read-only until you click Promote in its own console. Deleted data that this site keeps only for it is released.", "Remove",
       () => changeReplica("DELETE", name, replica)), { style: "danger", subject: name }),
   ];
   const add = (style) => may("admin:Replication") && button("Add standby", addStandby, { style });
@@ -79,7 +84,7 @@ async function backups() {
     lastFailure && !(lastSuccess?.startedAt > lastFailure.startedAt) && notice("bad", `The last backup failed: ${lastFailure.error}`),
     pendingRestore && notice("warn", "This store was restored, and reclaims no space until you run lakeport admin backup confirm."),
     coverage?.warnings?.map((text) => notice("warn", text)),
-    card("Schedule", facts([["Location", config.location], ["Key ID", h("code", null, config.keyId)], ["Contents", coverage?.contents], ["Every", config.every], ["Kept", config.keep],
+    card("Schedule", facts([["Location", config.location], ["Endpoint", config.endpoint], ["Region", config.region], ["Key ID", h("code", null, config.keyId)], ["Contents", coverage?.contents], ["Every", config.every], ["Kept", config.keep],
       ["Next", time(nextAt, "Not scheduled")], ["Running since", running && time(running.startedAt)]]),
     button("Edit", () => setUpBackups(config, basis)),
     button("Turn off", () => confirm("Turn off backups?", "Existing ones stay.", "Turn off", () => change("DELETE", "/backup", undefined, basis).then(() => go())), { style: "danger" }),

@@ -3,13 +3,13 @@ import { change, changeInSteps, changedEntries, changedFields, merged, recipient
 import { retentionNotice } from "../consequences.js";
 import { button, checkboxes, confirm, fields, form, input, select } from "../dialog.js";
 import { badge, card, empty, facts, go, h, heading, joined, link, muted, notice, route, tabs, toast } from "../dom.js";
-import { bytes, count, time, words } from "../format.js";
+import { bytes, count, inLocalTime, time, words } from "../format.js";
 import { actionColumn, grid } from "../grid.js";
 import { may, permissionsOn, sharing } from "../permissions.js";
 import { activity } from "./activity.js";
-import { neededProperties, propertiesOf, propertyField, propertyText } from "./properties.js";
+import { checkSingleValues, neededProperties, propertiesOf, propertyField, propertyText } from "./properties.js";
 import { contentsOf } from "./share-rules.js";
-import { expirySelect, issueRecipientToken, showIssued, tokenGrid } from "./tokens.js";
+import { expirySelect, issueRecipientToken, linkExpirySelect, showIssued, tokenGrid } from "./tokens.js";
 
 const LIMITS = [["requestsPerSecond", "Requests per second", count], ["concurrency", "Concurrent requests", count], ["bytesPerSecond", "Bytes per second", bytes]];
 
@@ -27,9 +27,12 @@ export async function revokeGrant(recipient, share) {
 
 export const listRecipients = async () => (may(sharing("ListRecipients")) ? (await admin("GET", "/recipients")).recipients : []);
 
+const listShares = async () => (await unlessDenied(admin("GET", "/shares"), { shares: [] })).shares;
+const sharesNamed = async (names = []) => (names.length ? (await listShares()).filter(({ name }) => names.includes(name)) : []);
+
 /** Boxes for the shares that a recipient lacks, and fields for the properties that the ticked ones need. */
 async function shareChoices(recipient) {
-  const { shares } = await unlessDenied(admin("GET", "/shares"), { shares: [] });
+  const shares = await listShares();
   const [boxes, needed] = [checkboxes("Shares", "shares", shares.map(({ name }) => name).filter((name) => !recipient?.shares?.includes(name))), neededProperties()];
   boxes.addEventListener("change", () => {
     const ticked = new FormData(boxes.form).getAll("shares");
@@ -39,7 +42,8 @@ async function shareChoices(recipient) {
 }
 
 /** Sets the properties of a form before it grants, and then issues `token`, if there is one. */
-function grant(recipient, shares, data, token) {
+async function grant(recipient, shares, data, token) {
+  checkSingleValues(await sharesNamed(shares), { ...recipient.properties, ...propertiesOf(data) });
   const [url, basis] = [path`/recipients/${recipient.name}`, recipientBasis(recipient)];
   const steps = (now) => {
     const properties = changedFields(now.properties, propertiesOf(data));
@@ -69,13 +73,16 @@ export async function invite(share) {
     needed.update([share], named(name));
   };
   const mayCreate = may(sharing("CreateRecipient"));
-  const choices = [...(mayCreate ? [["", "A new recipient"]] : []), ...recipients.map(({ name }) => name)];
-  const known = recipients.length > 0 && select("Recipient", "known", choices, { onchange: ({ target }) => choose(target.value) });
+  const [active, suspended] = [false, true].map((wanted) => recipients.filter((one) => Boolean(one.suspended) === wanted).map(({ name }) => name));
+  const choices = [...(mayCreate ? [["", "A new recipient"]] : []), ...active];
+  const known = recipients.length > 0 && select("Recipient", "known", choices, { required: !mayCreate, onchange: ({ target }) => choose(target.value) });
+  // The link of a suspended recipient would be refused.
+  if (known) known.querySelector("select").append(...suspended.map((name) => h("option", { disabled: true }, `${name} (suspended)`)));
   choose(mayCreate ? "" : choices[0]);
   // It stays if its link was refused.
   let created;
-  form(`Invite to ${share.name}`, [known, fresh, needed, expirySelect()], "Create link", async (data) => {
-    const [name, token] = [data.get("known") || data.get("name"), { activationLink: true, expires: data.get("expires") || undefined }];
+  form(`Invite to ${share.name}`, [known, fresh, needed, fields(expirySelect(), linkExpirySelect())], "Create link", async (data) => {
+    const [name, token] = [data.get("known") || data.get("name"), { activationLink: true, linkExpires: data.get("linkExpires"), expires: data.get("expires") || undefined }];
     const existing = created?.name === name ? created : named(data.get("known"));
     if (existing) return showIssued(await grant(existing, [share.name], data, token), name);
     const details = async () => [await contentsOf([share.name]), h("p", null, "Whoever opens the activation link first reads as this recipient.")];
@@ -90,8 +97,8 @@ const settingFields = (recipient = {}) => [
   propertyField(recipient.properties),
   input("Allowed addresses", "addresses", { value: recipient.allowedAddresses?.join(", "), placeholder: "Any", hint: "Such as 203.0.113.0/24, separated by commas." }),
   fields(LIMITS.map(([name, label]) =>
-    input(label, name, { type: "number", min: 0, value: recipient.limits?.[name], placeholder: "Default", required: recipient.limits?.[name] != null }))),
-  h("small", null, "Limits apply on each node. 0 is unlimited."),
+    input(label, name, { type: "number", min: 0, value: recipient.limits?.[name], placeholder: "Default" }))),
+  h("small", null, "Limits apply on each node. An empty one is the default, and 0 is unlimited."),
 ];
 
 function settingsOf(data, old) {
@@ -110,6 +117,7 @@ async function createRecipient() {
   const content = [input("Name", "name", { required: true }), may(sharing("GrantShare")) && await shareChoices(), settingFields()];
   form("Create recipient", content, "Create", async (data) => {
     const shares = data.getAll("shares");
+    checkSingleValues(await sharesNamed(shares), propertiesOf(data));
     await change("POST", "/recipients", { name: data.get("name"), shares, ...settingsOf(data) }, undefined, () => contentsOf(shares));
     go(route(["recipients", data.get("name")]));
   });
@@ -163,21 +171,26 @@ async function recipientPage(asked, query) {
     await change("PATCH", path`/recipients/${name}`, fieldsToSet, recipientBasis(recipient));
     go();
   };
+  const edit = async (data) => {
+    const edited = changedFields(recipient.properties, propertiesOf(data, recipient.properties));
+    if (Object.values(edited).some((values) => values.length > 1)) checkSingleValues(await sharesNamed(recipient.shares), edited);
+    await update((now) => editsOf(data, recipient, now));
+  };
   const toggle = () => update({ suspended: !suspended }).then(() => toast(`${name} is ${suspended ? "resumed" : "suspended"}.`));
   const remove = () => confirm(`Delete ${name}?`, "All its profiles stop working for good, and deleted files that only its streams need are released. To pause it instead, suspend it.", "Delete", async () => {
     await change("DELETE", path`/recipients/${name}`, undefined, recipientBasis(recipient));
     go(route(["recipients"]));
   });
   const buttons = [
-    can(sharing("UpdateRecipient")) && button("Edit", () => form(`Edit ${name}`, settingFields(recipient), "Save", (data) => update((now) => editsOf(data, recipient, now)))),
+    can(sharing("UpdateRecipient")) && button("Edit", () => form(`Edit ${name}`, settingFields(recipient), "Save", edit)),
     can(sharing("DeleteRecipient")) && button("Delete", remove, { style: "danger" }),
     can(sharing("UpdateRecipient")) && button(suspended ? "Resume" : "Suspend", toggle),
     can(sharing("CreateToken")) && button("Issue profile", () => issueRecipientToken(recipient), { style: "primary" }),
   ];
   return [
     heading(name, { crumbs: link("Recipients", ["recipients"]), subtitle: recipient.description, buttons }),
-    (recipient.warnings ?? []).map((warning) => notice("warn", warning)),
-    tabs({ Access: () => access(recipient, can), Activity: may(sharing("GetActivity")) && (() => activity({ period: "7d", by: "share", recipient: name })) }, ["recipients", name], query),
+    (recipient.warnings ?? []).map((warning) => notice("warn", inLocalTime(warning))),
+    tabs({ Access: () => access(recipient, can), Activity: may(sharing("GetActivity")) && (() => activity({ period: "7d", by: "share", recipient: recipient.id })) }, ["recipients", name], query),
   ];
 }
 

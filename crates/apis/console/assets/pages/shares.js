@@ -1,6 +1,6 @@
 import { admin, path } from "../api.js";
 import { formatOf, placeOf, routeOf } from "../catalog.js";
-import { change, shareBasis } from "../changes.js";
+import { change, otherWarnings, shareBasis } from "../changes.js";
 import { retentionNotice } from "../consequences.js";
 import { button, confirm, form, input, select, show } from "../dialog.js";
 import { badge, card, empty, facts, fill, go, h, heading, link, live, muted, notice, route, row, tabs } from "../dom.js";
@@ -11,6 +11,8 @@ import { inClicks, remedyOf } from "../remedies.js";
 import { activity } from "./activity.js";
 import { grantShare, invite, listRecipients, recipientStatus, revokeGrant } from "./recipients.js";
 import { selectionOf } from "./share-rules.js";
+import { emptySchemas, sourcesCard } from "./share-sources.js";
+import { columnChangesCard, conditionsCard, noticeCard, reattachButton, removeTable, stateColumn, statesColumn, updateShare as update } from "./share-states.js";
 import { addTables, createShare, editOptions, editRule, maskLines } from "./share-tables.js";
 import { issueShareToken, tokenGrid } from "./tokens.js";
 
@@ -23,6 +25,7 @@ async function shareList() {
     heading("Shares", { subtitle: "Sets of tables that recipients read through Delta Sharing.", buttons: create("primary") }),
     card(null, grid("shares", [
       { title: "Name", value: (share) => share.name, cell: (share) => link(share.name, ["shares", share.name]) },
+      statesColumn,
       { title: "Description", value: (share) => share.description },
       { title: "Tables", isNumber: true, value: (share) => sum(share.schemas ?? [], (schema) => schema.tables?.length) },
       { title: "Changed", value: (share) => share.updatedAt, cell: (share) => time(share.updatedAt) },
@@ -30,12 +33,11 @@ async function shareList() {
   ];
 }
 
-function terms({ options = {}, closed, removed, discovered, view }, diagnostics) {
+function terms({ options = {}, closed, removed, discovered, view }) {
   const isWhole = !view && !["columns", "excludeColumns", "masks", "rowFilter", "partitionFilter"].some((name) => options[name]);
   const history = options.startVersion ? `history from version ${options.startVersion}` : "full history";
   return [
     row(
-      closed && badge("closed", "bad"),
       view?.pending && badge("waits for approval", "warn"),
       removed && badge("dropped", "bad"),
       isWhole && !closed && !removed && badge("all rows and columns"),
@@ -47,14 +49,12 @@ function terms({ options = {}, closed, removed, discovered, view }, diagnostics)
       options.byName && badge("by name"),
       options.deleteProtection && badge("delete protection"),
       discovered && badge("discovered")),
-    [closed && inClicks(closed, diagnostics), view && `View: ${selectionOf(view)}`, options.columns && `Columns: ${options.columns.join(", ")}`, options.excludeColumns && `Excluded columns: ${options.excludeColumns.join(", ")}`,
+    [view && `View: ${selectionOf(view)}`, options.columns && `Columns: ${options.columns.join(", ")}`, options.excludeColumns && `Excluded columns: ${options.excludeColumns.join(", ")}`,
       options.masks && `Masks: ${maskLines(options.masks).join(", ")}`,
       options.rowFilter && `Rows: ${options.rowFilter}`, options.partitionFilter && `Partitions: ${options.partitionFilter}`]
       .map((text) => text && h("p.muted", null, text)),
   ];
 }
-
-const update = (share, request) => change("PATCH", path`/shares/${share.name}`, request, shareBasis(share)).then(() => go());
 
 function ruleCard(share, mayEdit) {
   const { rule } = share;
@@ -70,7 +70,8 @@ function ruleCard(share, mayEdit) {
 
 function withheld(share, mayEdit) {
   const { schemas = [], diagnostics = [] } = share;
-  const rows = schemas.flatMap(({ name: schema, skipped = [] }) => skipped.map(({ name: table, reason }) => ({ schema, table, reason, name: `${schema}.${table}` })));
+  const rows = schemas.flatMap(({ name: schema, skipped = [] }) => skipped.map(({ name: table, reason }) => ({ schema, table, reason, name: `${schema}.${table}` })))
+    .filter((one) => one.table !== "*" || !share.tableStates?.some(({ schema, table }) => schema === one.schema && table === "*"));
   const isUnrestricted = (one) => diagnostics.some(({ code, parameters }) => code === "TableWithheld" && parameters.schema === one.schema && parameters.table === one.table);
   const exempt = (one) => () => confirm(`Exempt ${one.name}?`, "Every recipient gets all its rows and columns.", "Exempt",
     () => update(share, { alter: [{ schema: one.schema, name: one.table, options: { exempt: true } }] }));
@@ -92,20 +93,20 @@ function contents(share, mayEdit) {
   const rows = schemas.flatMap(({ name: schema, tables = [], volumes = [] }) =>
     [...tables.map((table) => ({ schema, table })), ...volumes.map((table) => ({ schema, table, isVolume: true }))]);
   const nameOf = ({ schema, table }) => `${schema}.${table.name}`;
+  const kindOf = ({ table, isVolume }) => (isVolume ? "Volume" : formatOf(table));
   const sourceOf = ({ table, isVolume }) => (isVolume ? `s3://${table.bucket}/${table.location}` : placeOf(table));
-  const remove = (one) => async () => confirm(`Remove ${nameOf(one)}?`, "Recipients lose access within a second. The data itself stays.", "Remove",
-    () => update(share, { remove: [`${one.schema}/${one.table.name}`] }), !one.isVolume && await retentionNotice(share.name, "Those of this table"));
+  const entryOf = ({ schema, table }) => ({ schema, table: table.name });
+  const remove = (one) => () => removeTable(share, entryOf(one), one.isVolume);
   const approve = (one) => () => confirm(`Approve ${nameOf(one)}?`, `Recipients get the view as it was defined when this page was loaded${one.table.view.pending ? `: ${one.table.view.pending}` : ""}.`, "Approve",
     () => update(share, { approveViews: [`${one.schema}/${one.table.name}@${one.table.view.version ?? 0}`] }));
-  const sources = schemas.filter(({ source }) => source).map(({ name, source }) => notice("",
-    `New tables of ${source.delta ?? `${source.iceberg.warehouse}.${source.iceberg.namespace}`} join the schema ${name} by themselves.`));
-  return card("Tables", [sources, grid("shared tables", [
+  return card("Tables", [emptySchemas(share, mayEdit), grid("shared tables", [
     { title: "Name", value: nameOf, cell: (one) => (one.isVolume || !mayOpen("tables", "item") ? nameOf(one) : h("a", { href: routeOf(one.table) }, nameOf(one))) },
-    { title: "Format", value: (one) => (one.isVolume ? "Volume" : formatOf(one.table)) },
-    { title: "Source", value: sourceOf },
-    { title: "Recipients get", cell: (one) => (one.isVolume ? badge("every file", "warn") : terms(one.table, share.diagnostics)) },
+    stateColumn(share, nameOf),
+    { title: "Source", value: (one) => `${sourceOf(one)} ${kindOf(one)}`, cell: (one) => [sourceOf(one), h("small.below", null, kindOf(one))] },
+    { title: "Recipients get", cell: (one) => (one.isVolume ? badge("every file", "warn") : terms(one.table)) },
     actionColumn((one) => mayEdit && [
       one.table.view && (one.table.view.pending || one.table.closed) && button("Approve", approve(one), { subject: nameOf(one) }),
+      reattachButton(share, entryOf(one)),
       !one.isVolume && button("Options", () => editOptions(share, one.schema, one.table), { subject: nameOf(one) }),
       button("Remove", remove(one), { style: "danger", subject: nameOf(one) }),
     ]),
@@ -169,14 +170,14 @@ async function sharePage(asked, query) {
     can(sharing("CreateToken")) && [button("Run doctor", () => runDoctor(share)), button("Issue profile", () => issueShareToken(share))],
     inviteButton(share, can, "primary"),
   ];
-  const warnings = (share.warnings ?? []).map((text) => notice("warn", inClicks(text, share.diagnostics)));
-  const notes = (share.notes ?? []).map((text) => notice("", text));
+  const warnings = otherWarnings(share).map((text) => notice("warn", inClicks(text, share.diagnostics)));
+  const notes = (share.notes ?? []).map((text) => notice("", inClicks(text, share.diagnostics)));
   const parts = {
-    Tables: () => [ruleCard(share, mayEdit), contents(share, mayEdit), withheld(share, mayEdit)],
+    Tables: () => [h("div.columns.unstretched", null, ruleCard(share, mayEdit), noticeCard(share, mayEdit)), sourcesCard(share, mayEdit, terms), contents(share, mayEdit), withheld(share, mayEdit), columnChangesCard(share)],
     Access: (can(sharing("ListTokens")) || mayOpen("recipients")) && (() => access(share, can)),
     Activity: can(sharing("GetActivity")) && (() => activity({ period: "7d", by: "recipient", share: name })),
   };
-  return [heading(name, { crumbs: link("Shares", ["shares"]), subtitle: share.description, buttons }), ...warnings, ...notes, tabs(parts, ["shares", name], query)];
+  return [heading(name, { crumbs: link("Shares", ["shares"]), subtitle: share.description, buttons }), ...warnings, ...notes, conditionsCard(share, mayEdit), tabs(parts, ["shares", name], query)];
 }
 
 export const sharesPage = ([name], query) => (name ? sharePage(name, query) : shareList());

@@ -28,7 +28,7 @@ async function run(command, { table, version }, options) {
 export const sharedNotice = (shares, text) => (may(sharing("ListShares"))
   ? shares.length > 0 && notice("warn", `This table is shared in ${shares.join(", ")}. ${text}`)
   : notice("warn", `You may not list shares, so this table may be shared. ${text}`));
-export const warningNotices = ({ warnings, diagnostics }) => warnings.map((text) => notice("warn", inClicks(text[0].toUpperCase() + text.slice(1), diagnostics)));
+export const warningNotices = ({ warnings, diagnostics }) => warnings.map((text) => notice("warn", inClicks(text, diagnostics)));
 export const consequenceNotices = ({ consequences = [], diagnostics }) => warningNotices({ warnings: consequences, diagnostics });
 
 /** Opens a page, after the user has read the warnings of `result`. */

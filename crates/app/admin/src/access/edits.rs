@@ -276,7 +276,9 @@ fn grant_digest(grants: &[TableGrant]) -> Vec<u64> {
 fn of_share(view: &ControlView, share: &Share) -> Result<Value, AdminError> {
     let mut shown = share_view(view, share)?;
     let schemas = std::mem::take(&mut shown.schemas);
-    let mut all = without(json!(shown), &["revision", "updatedAt", "requiredProperties"]);
+    shown.single_valued_properties.clear();
+    let mut all =
+        without(json!(shown), &["revision", "updatedAt", "noticeSetAt", "requiredProperties"]);
     for schema in schemas {
         let name = schema.name;
         all[format!("schema {name}")] =

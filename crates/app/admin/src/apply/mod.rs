@@ -1,7 +1,7 @@
-//! Applies and exports the declarative configuration of shares and recipients.
+//! Applies and exports the declarative configuration of shares and recipients, all at once or [one of them](single).
 //!
 //! The whole configuration is validated and authorised against one state before the first change. Each share then changes
-//! atomically. Access is withdrawn before shares change and given afterwards, so no recipient can read in between what
+//! atomically, and so does a recipient whose shares stay as they are. Otherwise access is withdrawn before shares change and given afterwards, so no recipient can read in between what
 //! neither the old nor the new configuration allows. Properties and addresses combine with the rules of shares, so a recipient
 //! is suspended while both change.
 
@@ -10,6 +10,7 @@ mod exemptions;
 mod provenance;
 mod recipients;
 mod shares;
+mod single;
 
 use crate::access::Difference;
 use crate::error::AdminError;
@@ -23,17 +24,20 @@ use crate::shares::{ATTEMPTS_MAX, consequences};
 use axum::Json;
 use axum::extract::State;
 use diff::Diff;
-use lakeport_admin_api::{self as api, ApplyRequest, ApplyResult, NoBlankKeys, SharingConfig};
-use lakeport_diagnostics::Warning;
+use futures::future::Either;
+use lakeport_admin_api::{
+    self as api, ApplyRequest, ApplyResult, NoBlankKeys, RecipientSpec, ShareConfig, SharingConfig,
+};
 use lakeport_gateway::{Caller, Resource, audit};
 use lakeport_iam::Action;
 use lakeport_metadata::Freshness;
 use lakeport_metadata::control::edits::Object;
 use lakeport_metadata::control::{ControlView, Share, fold_name};
+use lakeport_types::{ErrorClass, HasClass};
 use std::collections::BTreeSet;
 
 pub(crate) fn routes(routes: Routes) -> Routes {
-    routes.on(&api::EXPORT_SHARING, export).on(&api::APPLY_SHARING, apply)
+    routes.on(&api::EXPORT_SHARING, export).on(&api::APPLY_SHARING, apply).with(single::routes)
 }
 
 async fn export(
@@ -44,14 +48,18 @@ async fn export(
     let view = admin.control(Freshness::Linearizable).await?;
     let mut exported = Vec::new();
     for share in visible_shares(&caller, &view).await? {
-        let mut config = shares::export(share_view(&view, &share)?);
-        exemptions::export(&view, share.id, &mut config)?;
-        exported.push(config);
+        exported.push(export_share(&view, &share)?);
     }
     Ok(Json(SharingConfig {
         shares: Some(exported),
-        recipients: recipients::export(&admin, &caller, &view).await?,
+        recipients: recipients::export(&caller, &view).await?,
     }))
+}
+
+fn export_share(view: &ControlView, share: &Share) -> Result<ShareConfig, AdminError> {
+    let mut config = shares::export(share_view(view, share)?);
+    exemptions::export(view, share.id, &mut config)?;
+    Ok(config)
 }
 
 async fn apply(
@@ -62,18 +70,60 @@ async fn apply(
     caller.authorize(&Resource::SomeShare).await?;
     let mut request = body.parse()?;
     request.dry_run &= !crate::plan::is_planning();
-    serde_json::from_slice::<NoBlankKeys>(body.bytes())
-        .map_err(|error| AdminError::invalid(format!("invalid request body: {error}")))?;
+    refuse_blank_keys(body.bytes())?;
+    let Diff { changes, notes, warnings, widens, consequences } =
+        Box::pin(reconcile(&admin, &caller, Wanted::Configuration(&request))).await?;
+    let dry_run = request.dry_run;
+    Ok(Json(ApplyResult { dry_run, changes, notes, warnings, widens, consequences }))
+}
+
+fn refuse_blank_keys(body: &[u8]) -> Result<(), AdminError> {
+    serde_json::from_slice::<NoBlankKeys>(body)
+        .map(drop)
+        .map_err(|error| AdminError::invalid(format!("invalid request body: {error}")))
+}
+
+/// What a request declares.
+#[derive(Clone, Copy)]
+enum Wanted<'a> {
+    Configuration(&'a ApplyRequest),
+    Share { config: &'a ShareConfig, must_exist: bool },
+    Recipient { spec: &'a RecipientSpec, must_exist: bool },
+}
+
+impl Wanted<'_> {
+    /// Checks the request's precondition. Commands do that too, but a declaration that changes nothing has none.
+    fn check_precondition(self, view: &ControlView) -> Result<(), AdminError> {
+        match self {
+            Self::Share { config, must_exist: true } if view.share(&config.name)?.is_none() => {
+                Err(single::absent("share", &config.name))
+            }
+            Self::Recipient { spec, must_exist: true }
+                if view.recipient_by_name(&spec.name)?.is_none() =>
+            {
+                Err(single::absent("recipient", &spec.name))
+            }
+            _ => crate::condition::guard(view).map(drop),
+        }
+    }
+}
+
+/// Compares the store with a declaration, and makes the changes unless it is a dry run. Returns the differences.
+async fn reconcile(admin: &Admin, caller: &Caller, wanted: Wanted<'_>) -> Result<Diff, AdminError> {
+    let is_single = !matches!(wanted, Wanted::Configuration(_));
+    let dry_run = matches!(wanted, Wanted::Configuration(request) if request.dry_run);
     provenance::mark_edits(provenance::APPLIED);
-    let mut first = None;
+    let mut diff = Diff::default();
     let mut n_done = 0;
     let mut attempts = 1;
     loop {
         let view = admin.control(Freshness::Linearizable).await?;
+        wanted.check_precondition(&view)?;
         let mut plan = Plan {
-            admin: &admin,
-            caller: &caller,
+            admin,
+            caller,
             view: &view,
+            is_single,
             diff: Diff::default(),
             before: Vec::new(),
             shares: Vec::new(),
@@ -81,43 +131,40 @@ async fn apply(
             pruned: Vec::new(),
             after: Vec::new(),
         };
-        let mut outcome = Box::pin(plan.build(&request)).await;
-        if outcome.is_ok() && !request.dry_run {
+        let mut outcome = Box::pin(plan.build(wanted)).await;
+        if outcome.is_ok() && !dry_run {
             outcome = consequences::confirm(plan.diff.consequences.clone());
         }
-        // A later attempt only has what the first one left.
-        let diff = first.get_or_insert(std::mem::take(&mut plan.diff));
-        let changes = diff.changes.iter().map(|c| format!("{} {} {}", c.action, c.object, c.name));
-        audit::detail(&format_args!(
-            "dry_run={} changes={:?}",
-            request.dry_run,
-            changes.collect::<Vec<_>>()
-        ));
-        if outcome.is_ok() && !request.dry_run {
-            audit::action(Action::DeltaSharingUpdateShare);
-            audit::before_change().await;
-            outcome = Box::pin(plan.run(&mut n_done, &mut diff.warnings)).await;
+        // After the first change, an attempt only has what the earlier ones left.
+        if n_done == 0 {
+            diff = std::mem::take(&mut plan.diff);
         }
-        match outcome {
-            Ok(()) => {
-                let Diff { changes, notes, warnings, widens, consequences } = std::mem::take(diff);
-                return Ok(Json(ApplyResult {
-                    dry_run: request.dry_run,
-                    changes,
-                    notes,
-                    warnings,
-                    widens,
-                    consequences,
-                }));
+        let changes = diff.changes.iter().map(|c| format!("{} {} {}", c.action, c.object, c.name));
+        audit::detail(&format_args!("dry_run={dry_run} changes={:?}", changes.collect::<Vec<_>>()));
+        let runs = outcome.is_ok() && !dry_run;
+        if runs {
+            if !is_single {
+                audit::action(Action::DeltaSharingUpdateShare);
+                audit::before_change().await;
             }
-            Err(error) if error.is_stale() && attempts < ATTEMPTS_MAX => attempts += 1,
-            Err(error) if n_done == 0 => return Err(error),
-            Err(error) => {
-                let error = error.about(&format!("applied only in part, after {n_done} steps"));
-                return Err(error.with_remedy(
-                    "remove the cause and apply it again; a dry run shows what is left, including recipients that stay suspended until then",
-                ));
-            }
+            outcome = Box::pin(plan.run(&mut n_done, &mut diff)).await;
+        }
+        let Err(error) = outcome else {
+            crate::plan::declared(&diff.changes, &diff.widens);
+            return Ok(diff);
+        };
+        // Another request may have changed, created or removed an object since the comparison.
+        let is_overtaken = error.is_stale()
+            || (runs && matches!(error.class(), ErrorClass::AlreadyExists | ErrorClass::NotFound));
+        if is_overtaken && attempts < ATTEMPTS_MAX {
+            attempts += 1;
+        } else if n_done == 0 {
+            return Err(error);
+        } else {
+            let error = error.about(&format!("applied only in part, after {n_done} steps"));
+            return Err(error.with_remedy(
+                "remove the cause and apply it again; a dry run shows what is left, including recipients that stay suspended until then",
+            ));
         }
     }
 }
@@ -127,18 +174,36 @@ struct Plan<'a> {
     admin: &'a Admin,
     caller: &'a Caller,
     view: &'a ControlView,
+    /// Whether one share or recipient is declared, which takes at most one step.
+    is_single: bool,
     diff: Diff,
     before: Vec<recipients::Step>,
-    /// Each with the revision that it is based on.
-    shares: Vec<(Edit<'a>, Option<u64>)>,
+    shares: Vec<ChangedShare<'a>>,
     /// The names of those shares.
     changed: Names,
     pruned: Vec<Share>,
     after: Vec<recipients::Step>,
 }
 
+struct ChangedShare<'a> {
+    name: String,
+    edit: Edit<'a>,
+    /// The revision that was compared; `None` for a new share.
+    based_on: Option<u64>,
+}
+
 impl Plan<'_> {
-    async fn build(&mut self, request: &ApplyRequest) -> Result<(), AdminError> {
+    async fn build(&mut self, wanted: Wanted<'_>) -> Result<(), AdminError> {
+        match wanted {
+            Wanted::Configuration(request) => Box::pin(self.configuration(request)).await,
+            Wanted::Share { config, .. } => Box::pin(self.share(config, "share")).await,
+            Wanted::Recipient { spec, .. } => {
+                Box::pin(self.recipient(spec, &Names::default(), "recipient")).await
+            }
+        }
+    }
+
+    async fn configuration(&mut self, request: &ApplyRequest) -> Result<(), AdminError> {
         let mut names = Names::default();
         if let Some(wanted) = &request.config.shares {
             for (i, share) in wanted.iter().enumerate() {
@@ -168,7 +233,7 @@ impl Plan<'_> {
         }
     }
 
-    async fn share(&mut self, wanted: &api::ShareConfig, path: &str) -> Result<(), AdminError> {
+    async fn share(&mut self, wanted: &ShareConfig, path: &str) -> Result<(), AdminError> {
         let at = |error: AdminError| error.at(path);
         let resource = Resource::NamedShare(wanted.name.clone());
         self.authorize(Action::DeltaSharingListShares, resource.clone()).await.map_err(at)?;
@@ -218,7 +283,8 @@ impl Plan<'_> {
                 .extend(warnings.map(|warning| warning.about(format!("{name}.{}", check.table))));
         }
         self.changed.add("share", name, path)?;
-        self.shares.push((edit, existing.map(|share| share.revision)));
+        let based_on = existing.map(|share| share.revision);
+        self.shares.push(ChangedShare { name: name.clone(), edit, based_on });
         Ok(())
     }
 
@@ -234,9 +300,10 @@ impl Plan<'_> {
         }
     }
 
-    async fn run(self, n_done: &mut usize, warnings: &mut Vec<Warning>) -> Result<(), AdminError> {
+    async fn run(self, n_done: &mut usize, diff: &mut Diff) -> Result<(), AdminError> {
+        let is_single = self.is_single;
         for step in self.before {
-            warnings.extend(recorded(step.run(self.admin, self.caller)).await?);
+            diff.warnings.extend(recorded(is_single, step.run(self.admin, self.caller)).await?);
             *n_done += 1;
         }
         for share in &self.pruned {
@@ -244,32 +311,41 @@ impl Plan<'_> {
                 audit::action(Action::DeltaSharingDeleteShare);
                 self.admin.remove_share(share).await
             };
-            recorded(remove).await?;
+            recorded(is_single, remove).await?;
             *n_done += 1;
         }
-        for (edit, based_on) in self.shares {
+        for ChangedShare { name, edit, based_on } in self.shares {
+            let n_known = edit.report().notes.len();
             let commit = async move {
                 if based_on.is_none() {
                     audit::action(Action::DeltaSharingCreateShare);
                 }
                 edit.commit(based_on).await
             };
-            recorded(commit).await?;
+            // The further notes are about the tables that its sources have discovered.
+            let notes = recorded(is_single, commit).await?.notes.into_iter().skip(n_known);
+            diff.notes.extend(notes.map(|note| format!("{name}.{note}")));
             *n_done += 1;
         }
         for step in self.after {
-            warnings.extend(recorded(step.run(self.admin, self.caller)).await?);
+            diff.warnings.extend(recorded(is_single, step.run(self.admin, self.caller)).await?);
             *n_done += 1;
         }
         Ok(())
     }
 }
 
-/// Gives a step an audit record of its own.
+/// Gives a step an audit record of its own, unless it is the request's only one.
 fn recorded<T>(
+    is_single: bool,
     step: impl Future<Output = Result<T, AdminError>>,
 ) -> impl Future<Output = Result<T, AdminError>> {
-    audit::part(Box::pin(step), |error: &AdminError| error.status().as_u16())
+    let step = Box::pin(step);
+    if is_single {
+        Either::Left(step)
+    } else {
+        Either::Right(audit::part(step, |error: &AdminError| error.status().as_u16()))
+    }
 }
 
 /// The names of one list, which are unique ignoring case.

@@ -1,6 +1,6 @@
-//! Tells the edits of `apply` from those of other commands, so that a routine run undoes no emergency measure.
+//! Tells declarative edits, by `apply` or `PUT`, from those of other commands, so that a routine run undoes no emergency measure.
 //!
-//! The record of an edit names its editor, to which `apply` adds a suffix.
+//! The record of an edit names its editor, to which a declarative edit adds a suffix.
 
 use crate::access::edits::NARROWED;
 use crate::error::AdminError;
@@ -8,7 +8,7 @@ use crate::request::with_context;
 use lakeport_metadata::control::edits::Object;
 use lakeport_metadata::control::{ControlView, Recipient};
 
-/// The suffix of an edit that a file asks for.
+/// The suffix of an edit that a declaration asks for.
 pub(super) const APPLIED: &str = " (apply)";
 /// The suffix of an edit that leaves a recipient suspended until its properties and its shares have both changed.
 pub(super) const INTERRUPTED: &str = " (apply, unfinished)";
@@ -37,7 +37,7 @@ pub(super) fn is_interrupted(
     Ok(edits.recorded.first().is_some_and(|last| last.edited_by.ends_with(INTERRUPTED)))
 }
 
-/// Describes how a file `widens` access to an object, if another command has narrowed it since it was last applied.
+/// Describes how a declaration `widens` access to an object, if another command has narrowed it since it was last applied.
 pub(super) fn undone_change(
     view: &ControlView,
     object: &Object,
@@ -59,6 +59,6 @@ pub(super) fn undone_change(
         lines = format!("{lines}; and {more} more");
     }
     Ok(Some(format!(
-        "Another command has narrowed the access of {subject}, and the file widens it: {lines}."
+        "Another command has narrowed the access of {subject}, and the declaration widens it: {lines}."
     )))
 }

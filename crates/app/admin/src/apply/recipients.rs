@@ -5,7 +5,8 @@ use super::{Names, Plan};
 use crate::access::widens_recipient;
 use crate::error::AdminError;
 use crate::recipients::access::{authorize_shares, granted_shares};
-use crate::recipients::{Edit, checked_spec, find, token_creators};
+use crate::recipients::views::limits_view;
+use crate::recipients::{Edit, bytes_of, checked_spec, find, settings_row, token_creators};
 use crate::router::Admin;
 use crate::share_access::may_read_share;
 use lakeport_admin_api::{RecipientChange, RecipientSpec};
@@ -15,11 +16,18 @@ use lakeport_iam::Action;
 use lakeport_metadata::Freshness;
 use lakeport_metadata::control::edits::Object;
 use lakeport_metadata::control::limits::{DESCRIPTION_BYTES_MAX, GRANTS_PER_RECIPIENT_MAX};
-use lakeport_metadata::control::{ControlView, Recipient, fold_name};
+use lakeport_metadata::control::{ControlView, Recipient, Share, fold_name};
+use lakeport_proto::control::{PutRecipient, command};
 use serde_json::json;
 
 pub(super) enum Step {
     Create(RecipientSpec),
+    /// Sets a recipient's settings and grants at once, if it still has the revision that was compared and authorised.
+    Replace {
+        name: String,
+        action: Action,
+        command: PutRecipient,
+    },
     /// Suspends a recipient until [`Self::Finish`].
     Interrupt(String),
     Change(String, RecipientChange),
@@ -43,6 +51,11 @@ impl Step {
             Self::Create(spec) => {
                 audit::action(Action::DeltaSharingCreateRecipient);
                 return admin.create_recipient(caller, spec.clone()).await.map(|_| None);
+            }
+            Self::Replace { name, action, command } => {
+                audit::action(*action);
+                let command = command::Kind::PutRecipient(command.clone());
+                return admin.propose(command, name).await.map(|_| None);
             }
             Self::Interrupt(name) => {
                 if find(&admin.control(Freshness::Linearizable).await?, name)?.is_suspended {
@@ -90,7 +103,6 @@ impl Step {
 
 /// `None` if the caller may not list recipients.
 pub(super) async fn export(
-    admin: &Admin,
     caller: &Caller,
     view: &ControlView,
 ) -> Result<Option<Vec<RecipientSpec>>, AdminError> {
@@ -100,7 +112,7 @@ pub(super) async fn export(
     }
     let mut specs = Vec::new();
     for recipient in visible(caller, view).await? {
-        specs.push(spec_of(admin, caller, view, recipient).await?);
+        specs.push(spec_of(caller, view, recipient).await?);
     }
     Ok(Some(specs))
 }
@@ -112,25 +124,48 @@ async fn visible(caller: &Caller, view: &ControlView) -> Result<Vec<Recipient>, 
     Ok(caller.allowed(action, recipients, resource).await?)
 }
 
-/// It has only the shares that the caller may see, so the other grants are never revoked.
-async fn spec_of(
-    admin: &Admin,
+/// The sorted names of a recipient's shares that the caller may list.
+pub(super) async fn visible_grants(
+    caller: &Caller,
+    view: &ControlView,
+    recipient: &Recipient,
+) -> Result<Vec<String>, AdminError> {
+    let names = granted_shares(view, recipient.id)?.into_iter().map(|share| share.name).collect();
+    let resource = |name: &String| Resource::NamedShare(name.clone());
+    let mut names = caller.allowed(Action::DeltaSharingListShares, names, resource).await?;
+    names.sort();
+    Ok(names)
+}
+
+/// The declaration of a recipient. It has only the shares that the caller may list, so the other grants are never revoked.
+pub(super) async fn spec_of(
     caller: &Caller,
     view: &ControlView,
     recipient: Recipient,
 ) -> Result<RecipientSpec, AdminError> {
-    let recipient_view = admin.recipient_view(caller, view, recipient).await?;
+    let shares = visible_grants(caller, view, &recipient).await?;
     Ok(RecipientSpec {
-        name: recipient_view.name,
-        description: recipient_view.description,
-        shares: recipient_view.shares,
-        properties: recipient_view.properties,
-        allowed_addresses: recipient_view.allowed_addresses,
-        endpoint: recipient_view.endpoint,
+        name: recipient.name.unwrap_or_default(),
+        description: recipient.description,
+        shares,
+        properties: recipient.properties,
+        allowed_addresses: recipient.allowed_addresses,
+        endpoint: recipient.endpoint,
         // An export that said `false` would end a later suspension.
-        suspended: recipient_view.suspended.then_some(true),
-        limits: recipient_view.limits,
+        suspended: recipient.is_suspended.then_some(true),
+        limits: limits_view(recipient.limits),
     })
+}
+
+/// How an existing recipient differs from its declaration. The caller may make all these changes.
+struct Comparison {
+    existing: Recipient,
+    old: RecipientSpec,
+    new: RecipientSpec,
+    changes_settings: bool,
+    was_interrupted: bool,
+    revoked: Vec<String>,
+    granted: Vec<String>,
 }
 
 /// The names of `a` that `b` does not have.
@@ -151,8 +186,7 @@ impl Plan<'_> {
         for (i, spec) in wanted.iter().enumerate() {
             let path = format!("recipients[{i}]");
             names.add("recipient", &spec.name, &path)?;
-            self.check_grants(spec, shares, &path).await?;
-            self.recipient(spec).await.map_err(|error| error.at(&path))?;
+            self.recipient(spec, shares, &path).await?;
         }
         let mut unlisted = visible(self.caller, self.view).await?;
         unlisted.retain(|one| !names.has(one.name.as_deref().unwrap_or_default()));
@@ -167,6 +201,17 @@ impl Plan<'_> {
             self.before.push(Step::Remove(name));
         }
         Ok(())
+    }
+
+    /// Adds the steps that make a recipient match its declaration, which is at `path`.
+    pub(super) async fn recipient(
+        &mut self,
+        spec: &RecipientSpec,
+        shares: &Names,
+        path: &str,
+    ) -> Result<(), AdminError> {
+        self.check_grants(spec, shares, path).await?;
+        self.compare(spec).await.map_err(|error| error.at(path))
     }
 
     /// Each granted share must exist once the configuration is applied.
@@ -191,17 +236,22 @@ impl Plan<'_> {
             let share = self.view.share(name)?;
             let stays =
                 share.is_some_and(|share| self.pruned.iter().all(|pruned| pruned.id != share.id));
+            let resource = Resource::NamedShare(name.clone());
             let is_usable =
-                stays && self.caller.allows(&Resource::NamedShare(name.clone())).await?;
+                stays && self.caller.allows_also(Action::DeltaSharingListShares, &resource).await?;
             if !shares.has(name) && !is_usable {
                 let error = AdminError::no_such("NoSuchShare", "share", name).at(&path);
-                return Err(error.with_remedy("list it under `shares`, or correct its name"));
+                return Err(error.with_remedy(if self.is_single {
+                    "create the share first, or correct its name"
+                } else {
+                    "list it under `shares`, or correct its name"
+                }));
             }
         }
         Ok(())
     }
 
-    async fn recipient(&mut self, wanted: &RecipientSpec) -> Result<(), AdminError> {
+    async fn compare(&mut self, wanted: &RecipientSpec) -> Result<(), AdminError> {
         let mut new = checked_spec(wanted.clone())?;
         let name = new.name.clone();
         let resource = Resource::NamedRecipient(new.name.clone());
@@ -219,12 +269,13 @@ impl Plan<'_> {
             self.after.push(Step::Create(new));
             return Ok(());
         };
-        let mut old = spec_of(self.admin, self.caller, self.view, existing.clone()).await?;
-        let was_interrupted = is_interrupted(self.view, &existing)?;
+        let mut old = spec_of(self.caller, self.view, existing.clone()).await?;
+        // A recipient's own declaration does not say whether its shares have changed yet.
+        let was_interrupted = !self.is_single && is_interrupted(self.view, &existing)?;
         old.suspended = Some(existing.is_suspended);
         new.suspended.get_or_insert(existing.is_suspended && !was_interrupted);
         self.diff.widens.extend(widens_recipient(Some(&old), &new));
-        // A file that names the suspension has asked for its end.
+        // A declaration that names the suspension has asked for its end.
         let others = RecipientSpec { suspended: old.suspended, ..new.clone() };
         self.diff.consequences.extend(provenance::undone_change(
             self.view,
@@ -238,13 +289,79 @@ impl Plan<'_> {
                 .await?;
             self.diff.remove("grant", &format!("{share} to {name}"));
         }
-        if !revoked.is_empty() {
-            self.before.push(Step::Revoke(name.clone(), revoked));
-        }
-        if was_interrupted || settings(&old) != settings(&new) {
+        let changes_settings = was_interrupted || settings(&old) != settings(&new);
+        if changes_settings {
             self.authorize_on(Action::DeltaSharingUpdateRecipient, &existing).await?;
             self.diff.update("recipient", &name, &settings(&old), &settings(&new));
-            let interrupts = self.suspend_meanwhile(&old, &new, &existing).await?;
+        }
+        // A new value opens other rows.
+        if new.properties.iter().any(|(name, values)| old.properties.get(name) != Some(values)) {
+            for share in self.kept_shares(&existing, &revoked)? {
+                may_read_share(self.caller, self.view, &share).await?;
+            }
+        }
+        let granted = missing(&new.shares, &old.shares);
+        if !granted.is_empty() {
+            self.grants(&name, &granted).await?;
+            let now = self.admin.gateway.clock().wall();
+            let gaining = token_creators::gaining(self.caller, self.view, &existing, &granted, now);
+            self.diff.consequences.extend(gaining.await?);
+        }
+        let shares_change = old.shares.iter().chain(&new.shares).any(|name| self.changed.has(name));
+        let comparison =
+            Comparison { existing, old, new, changes_settings, was_interrupted, revoked, granted };
+        if shares_change { self.change_around_shares(comparison) } else { self.replace(comparison) }
+    }
+
+    fn kept_shares(
+        &self,
+        recipient: &Recipient,
+        revoked: &[String],
+    ) -> Result<Vec<Share>, AdminError> {
+        let mut kept = granted_shares(self.view, recipient.id)?;
+        kept.retain(|share| !revoked.contains(&share.name));
+        Ok(kept)
+    }
+
+    /// Adds one step that makes all changes of a recipient whose shares stay as they are.
+    fn replace(&mut self, comparison: Comparison) -> Result<(), AdminError> {
+        let Comparison { existing, new, changes_settings, revoked, granted, .. } = comparison;
+        let action = match (changes_settings, granted.is_empty(), revoked.is_empty()) {
+            (false, true, true) => return Ok(()),
+            (false, false, true) => Action::DeltaSharingGrantShare,
+            (false, true, false) => Action::DeltaSharingRevokeShare,
+            _ => Action::DeltaSharingUpdateRecipient,
+        };
+        let view = self.view;
+        let id_of = |name: &String| crate::shares::find(view, name).map(|share| bytes_of(share.id));
+        let command = PutRecipient {
+            recipient_id: bytes_of(existing.id),
+            based_on_revision: existing.revision,
+            settings: Some(settings_row(&new)),
+            description: new.description,
+            grant: granted.iter().map(id_of).collect::<Result<_, _>>()?,
+            revoke: revoked.iter().map(id_of).collect::<Result<_, _>>()?,
+            ..PutRecipient::default()
+        };
+        let step = Step::Replace { name: new.name, action, command };
+        if action == Action::DeltaSharingGrantShare {
+            self.after.push(step);
+        } else {
+            self.before.push(step);
+        }
+        Ok(())
+    }
+
+    /// Adds the steps of a recipient whose shares change too. They withdraw access before that, and give it afterwards.
+    fn change_around_shares(&mut self, comparison: Comparison) -> Result<(), AdminError> {
+        let name = comparison.new.name.clone();
+        if !comparison.revoked.is_empty() {
+            self.before.push(Step::Revoke(name.clone(), comparison.revoked.clone()));
+        }
+        let interrupts = self.suspend_meanwhile(&comparison)?;
+        let Comparison { existing, old, new, changes_settings, was_interrupted, granted, .. } =
+            comparison;
+        if changes_settings {
             let finishes = interrupts || (was_interrupted && new.suspended == Some(false));
             let removed = old.properties.keys().map(|name| (name.clone(), Vec::new()));
             let change = RecipientChange {
@@ -264,12 +381,7 @@ impl Plan<'_> {
                 self.before.push(Step::Change(name.clone(), change));
             }
         }
-        let granted = missing(&new.shares, &old.shares);
         if !granted.is_empty() {
-            self.grants(&name, &granted).await?;
-            let now = self.admin.gateway.clock().wall();
-            let gaining = token_creators::gaining(self.caller, self.view, &existing, &granted, now);
-            self.diff.consequences.extend(gaining.await?);
             self.after.push(Step::Grant(name, granted));
         }
         Ok(())
@@ -277,25 +389,12 @@ impl Plan<'_> {
 
     /// Suspends a recipient if one half of its new access could otherwise meet the other half of its old one. The step
     /// that sets its properties ends the suspension, so a failure in between leaves it without access.
-    async fn suspend_meanwhile(
-        &mut self,
-        old: &RecipientSpec,
-        new: &RecipientSpec,
-        existing: &Recipient,
-    ) -> Result<bool, AdminError> {
-        let revoked = missing(&old.shares, &new.shares);
-        let mut kept = granted_shares(self.view, existing.id)?;
-        kept.retain(|share| !revoked.contains(&share.name));
-        // That step checks this too, but only after the first changes.
-        if new.properties.iter().any(|(name, values)| old.properties.get(name) != Some(values)) {
-            for share in &kept {
-                may_read_share(self.caller, self.view, share).await?;
-            }
-        }
+    fn suspend_meanwhile(&mut self, comparison: &Comparison) -> Result<bool, AdminError> {
+        let Comparison { existing, old, new, revoked, .. } = comparison;
         let is_needed = !existing.is_suspended
             && new.suspended != Some(true)
             && (old.properties != new.properties || old.allowed_addresses != new.allowed_addresses)
-            && kept.iter().any(|share| self.changed.has(&share.name));
+            && self.kept_shares(existing, revoked)?.iter().any(|one| self.changed.has(&one.name));
         if is_needed {
             self.before.push(Step::Interrupt(new.name.clone()));
             let note = "recipients whose properties or addresses change together with one of their shares are suspended until both have changed";

@@ -45,6 +45,7 @@ pub(super) fn export(share: ShareView) -> ShareConfig {
         name: share.name,
         description: share.description,
         publish: share.publish,
+        notice: share.notice,
         prune_before_copy: share.prune_before_copy.filter(|is_on| *is_on),
         rule: share.rule,
         schemas: schemas.collect(),
@@ -105,6 +106,13 @@ pub(super) async fn plan(
         old.iter_mut().for_each(|old| {
             old["pruneBeforeCopy"] = existing.map(|share| share.prunes_before_copy).into()
         });
+    }
+    if let Some(notice) = &wanted.notice {
+        edit.set_notice(Some(notice.as_str())).map_err(|error| error.at(path))?;
+        new["notice"] = notice.as_str().into();
+        if let Some((old, share)) = old.as_mut().zip(existing) {
+            old["notice"] = share.notice.as_ref().map_or("", |old| old.text.as_str()).into();
+        }
     }
     match old {
         None => diff.create("share", &wanted.name, &new),

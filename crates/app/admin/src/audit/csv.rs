@@ -1,10 +1,10 @@
-//! Audit records as CSV (RFC 4180) that is safe to open in a spreadsheet.
+//! Audit records and usage as CSV (RFC 4180) that is safe to open in a spreadsheet.
 
-use lakeport_admin_api::AuditRecord;
-use serde_json::Value;
+use lakeport_admin_api::{AuditRecord, Usage, UsageCounts, UsageRow};
+use serde_json::{Value, json};
 
 /// Every field of a record, by its name in JSON.
-const HEADINGS: [&str; 41] = [
+const HEADINGS: [&str; 47] = [
     "time",
     "event",
     "principal",
@@ -46,7 +46,50 @@ const HEADINGS: [&str; 41] = [
     "revision",
     "node",
     "id",
+    "purpose",
+    "tokenDescription",
+    "filesListed",
+    "bytesListed",
+    "rowsListed",
+    "filesWithoutRowCount",
 ];
+
+/// The fields of a row of usage.
+const USAGE_NAMES: [&str; 8] =
+    ["period", "recipient", "description", "removed", "recipientId", "share", "schema", "table"];
+const USAGE_COUNTS: [&str; 7] = [
+    "queries",
+    "filesListed",
+    "bytesListed",
+    "rowsListed",
+    "filesWithoutRowCount",
+    "queriesWithoutListing",
+    "bytesDownloaded",
+];
+
+/// A report with its headings. Every line says whether the report is complete, so that a saved file still does.
+pub(super) fn usage(usage: &Usage) -> String {
+    let headings = [&["line"][..], &USAGE_NAMES, &USAGE_COUNTS, &["complete"]].concat();
+    let mut csv = headings.join(",") + "\r\n";
+    let mut add_line = |line: &str, row: Option<&UsageRow>, counts: UsageCounts| {
+        let row = json!(row);
+        let counts = json!(counts);
+        let mut cells = vec![line.to_owned()];
+        cells.extend(USAGE_NAMES.map(|name| cell(&row[name])));
+        cells.extend(USAGE_COUNTS.map(|name| cell(&counts[name])));
+        cells.push(usage.complete.to_string());
+        csv.push_str(&cells.join(","));
+        csv.push_str("\r\n");
+    };
+    for row in &usage.rows {
+        add_line("usage", Some(row), row.counts);
+    }
+    for row in &usage.recipients {
+        add_line("recipientTotal", Some(row), row.counts);
+    }
+    add_line("total", None, usage.total);
+    csv
+}
 
 /// The lines of a page. Lists are written as JSON.
 pub(super) fn lines(records: &[AuditRecord], has_headings: bool) -> String {
@@ -59,7 +102,7 @@ pub(super) fn lines(records: &[AuditRecord], has_headings: bool) -> String {
         add_line(HEADINGS.map(str::to_owned));
     }
     for record in records {
-        let json = serde_json::json!(record);
+        let json = json!(record);
         add_line(HEADINGS.map(|heading| cell(&json[heading])));
     }
     csv
@@ -68,6 +111,7 @@ pub(super) fn lines(records: &[AuditRecord], has_headings: bool) -> String {
 fn cell(value: &Value) -> String {
     match value {
         Value::Null => String::new(),
+        Value::Bool(flag) => flag.to_string(),
         Value::Number(number) => number.to_string(),
         Value::String(text) => quoted(text),
         other => quoted(&other.to_string()),
@@ -100,8 +144,8 @@ mod tests {
     #[test]
     fn every_field_of_a_record_has_a_column() {
         let mut document = lakeport_admin_api::Document::default();
-        document.add(&lakeport_admin_api::SEARCH_AUDIT);
-        let document = serde_json::json!(document.build());
+        document.add(&lakeport_admin_api::SEARCH_AUDIT, false);
+        let document = json!(document.build());
         let fields = document["components"]["schemas"]["AuditRecord"]["properties"].as_object();
         let fields: BTreeSet<&str> = fields.unwrap().keys().map(String::as_str).collect();
         assert_eq!(fields, BTreeSet::from(HEADINGS));

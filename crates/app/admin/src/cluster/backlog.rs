@@ -76,6 +76,15 @@ impl HealBacklog {
         groups.len()
     }
 
+    /// The number of placement groups with writes that have too few shards left to be rebuilt.
+    pub fn n_lost_groups(&self, map: &ClusterMap) -> usize {
+        let lost = self.iter().filter(|(group, shards)| {
+            let group = map.placement_groups.get(group);
+            group.is_some_and(|group| shards.count_ones() < u32::from(group.geometry.data))
+        });
+        lost.map(|(group, _)| group).collect::<BTreeSet<_>>().len()
+    }
+
     /// Whether some degraded write of the placement group has exactly these shards.
     pub(super) fn has(&self, group: PlacementGroupId, shards: u32) -> bool {
         self.found.contains(&(group, shards))

@@ -166,7 +166,8 @@ impl ResolvedTarget {
             }
             Target::Drive(drive) => {
                 let drive = self.map.drives.get(&drive);
-                drive.is_some_and(|drive| drive.state == state_of(mode))
+                // A drive that was given up automatically would be readmitted, until an operator declares it lost.
+                drive.is_some_and(|d| d.state == state_of(mode) && !d.is_given_up_automatically())
             }
         }
     }

@@ -61,7 +61,10 @@ impl HealthSummary {
         problems.extend(match backlog {
             None => Some("it is not known yet whether writes lack shards".to_owned()),
             Some(backlog) if backlog.is_empty() => None,
-            Some(_) => Some("some writes lack shards that heal is to write".to_owned()),
+            Some(_) => Some(
+                "heal is unfinished: some writes lack shards; it continues by itself while their drives are up"
+                    .to_owned(),
+            ),
         });
         problems.extend(backlog.map_or(Vec::new(), |backlog| damage(store, backlog)));
         Self {
@@ -85,11 +88,7 @@ fn damage(store: &Redundancy<'_>, backlog: &HealBacklog) -> Vec<String> {
         format!("drive {path} of node {node} may have lost shards: it counts as lost until it is checked")
     });
     let mut reasons: Vec<String> = drives.collect();
-    let is_lost = backlog.iter().any(|(group, shards)| {
-        let group = map.placement_groups.get(&group);
-        group.is_some_and(|group| shards.count_ones() < u32::from(group.geometry.data))
-    });
-    if is_lost {
+    if backlog.n_lost_groups(map) > 0 {
         let reason = "some objects have lost more shards than they have parity: restore or delete them \
                       (`lakeport admin backup check ALIAS` lists those whose shards are missing)";
         reasons.push(reason.to_owned());

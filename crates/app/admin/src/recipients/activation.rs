@@ -1,8 +1,14 @@
 //! One-time activation links. A GET only shows a page, so link previews and mail scanners consume nothing. The first POST
 //! creates the token's secret and returns the profile; the control plane decides which one is first.
+//!
+//! With an idempotency key the secret is derived instead of random, so that the client whose response was lost, and no other,
+//! can get it again.
 
 use super::bytes_of;
+use super::tokens::rotation::REPEAT_PERIOD;
 use super::views::{is_over, profile};
+use crate::access::{Difference, Scope};
+use crate::error::AdminError;
 use crate::json::print_time;
 use axum::body::Body;
 use axum::extract::State;
@@ -14,18 +20,22 @@ use http::header::{
     ACCEPT, CACHE_CONTROL, CONTENT_DISPOSITION, CONTENT_SECURITY_POLICY, CONTENT_TYPE,
     REFERRER_POLICY, X_CONTENT_TYPE_OPTIONS,
 };
-use http::{Method, Request, StatusCode};
+use http::{HeaderValue, Method, Request, StatusCode};
 use lakeport_gateway::{AuthError, Gateway, RecipientInfo, RequestInfo, SecretKind, audit};
-use lakeport_metadata::control::{ReadError, Token, TokenKind};
+use lakeport_metadata::control::{ControlView, ReadError, Token, TokenKind};
 use lakeport_metadata::{Freshness, MetadataError};
 use lakeport_proto::control::{ActivateToken, command, outcome};
 use lakeport_types::{ErrorClass, HasClass};
 use serde_json::json;
+use std::net::IpAddr;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 const PATH: &str = "/_delta-sharing/activate";
 /// How often the command is proposed while its outcome is unknown. A repeat is recognised by its hash.
 const ATTEMPTS: usize = 3;
+/// The length of an idempotency key. Together with the link it gives the secret, so it must be too long to guess.
+const KEY_BYTES: RangeInclusive<usize> = 32..=255;
 
 /// The code is in the query, which is never logged.
 pub(super) fn activation_url(endpoint: &str, code: &str) -> String {
@@ -47,6 +57,8 @@ enum Refusal {
     Guessing(std::time::Duration),
     #[error("This link has expired. Ask the data provider for a new one.")]
     Expired,
+    #[error("The Idempotency-Key must be a random text of 32 to 255 characters.")]
+    InvalidKey,
     #[error("{0}")]
     Restricted(AuthError),
     #[error(
@@ -88,6 +100,7 @@ impl Refusal {
             Self::Unknown => (StatusCode::NOT_FOUND, "RESOURCE_DOES_NOT_EXIST"),
             Self::Guessing(_) => (StatusCode::TOO_MANY_REQUESTS, "RESOURCE_EXHAUSTED"),
             Self::Expired => (StatusCode::GONE, "RESOURCE_DOES_NOT_EXIST"),
+            Self::InvalidKey => (StatusCode::BAD_REQUEST, "INVALID_PARAMETER_VALUE"),
             Self::Restricted(_) => (StatusCode::FORBIDDEN, "PERMISSION_DENIED"),
             Self::Unavailable => (StatusCode::SERVICE_UNAVAILABLE, "INTERNAL_ERROR"),
         };
@@ -133,32 +146,43 @@ async fn respond(gateway: &Gateway, request: &Request<()>) -> Result<Response, R
     let mut pairs = request.uri().query().unwrap_or_default().split('&');
     let code = pairs.find_map(|pair| pair.strip_prefix("code="));
     let code_hash = SecretKind::Activation.hash(code.ok_or(Refusal::Unknown)?);
+    let is_post = request.method() == Method::POST;
+    let key = request.headers().get("idempotency-key").filter(|_| is_post);
+    let key = key.map(HeaderValue::as_bytes);
+    if key.is_some_and(|key| !KEY_BYTES.contains(&key.len())) {
+        return Err(Refusal::InvalidKey);
+    }
     let view = gateway.metadata().control(Freshness::Linearizable).await?;
-    let token = view.token_by_hash(&code_hash)?;
-    let token = token.filter(|token| token.link_expires.is_some());
-    let token = token.ok_or_else(|| {
-        let guess = gateway.refused_guess(address, &code_hash);
-        guess.map_or_else(Refusal::Guessing, |()| Refusal::Unknown)
-    })?;
+    let token = token_of_link(gateway, &view, &code_hash, key, address)?;
     let recipient = gateway.admit(&view, &token, Some(address))?;
     if is_over(&token, view.now(gateway.clock().wall())) {
         return Err(Refusal::Expired);
     }
-    if request.method() != Method::POST {
+    if !is_post {
         let provider = lakeport_settings::SHARING_PROVIDER_NAME.get(&view);
         return Ok(invitation(provider.as_deref(), &recipient, &token).into_response());
     }
-    let secret = match token.kind {
+    let kind = match token.kind {
         TokenKind::Bearer => SecretKind::Bearer,
         TokenKind::Oauth | TokenKind::Oidc => SecretKind::Client,
     };
-    let secret = secret.issue(gateway.random().as_ref());
-    let command = ActivateToken {
-        token_id: bytes_of(token.id),
-        code_hash: Bytes::copy_from_slice(&code_hash),
-        secret_hash: Bytes::copy_from_slice(&secret.hash),
+    let secret = match key {
+        Some(key) => kind.derive(gateway.sealer(), &code_hash, key),
+        None => kind.issue(gateway.random().as_ref()),
     };
-    activate(gateway, command).await?;
+    if token.link_expires.is_some() {
+        let command = ActivateToken {
+            token_id: bytes_of(token.id),
+            code_hash: Bytes::copy_from_slice(&code_hash),
+            secret_hash: Bytes::copy_from_slice(&secret.hash),
+        };
+        activate(gateway, command).await?;
+        if let Err(error) = record_overlap(gateway, &view, &token).await {
+            tracing::warn!(%error, "failed to record the start of a rotation's overlap");
+        }
+    } else {
+        audit::detail(&"repeated");
+    }
     let endpoint = recipient.endpoint;
     let endpoint = endpoint.unwrap_or_else(|| gateway.endpoint_of(&view, request));
     let profile = profile(&endpoint, &token, secret.token.expose());
@@ -168,6 +192,34 @@ async fn respond(gateway: &Gateway, request: &Request<()>) -> Result<Response, R
     ];
     let file = serde_json::to_string_pretty(&profile).unwrap_or_default();
     Ok((headers, file + "\n").into_response())
+}
+
+/// The token that awaits the link, or else the one that the client with this key has just activated and not used yet.
+fn token_of_link(
+    gateway: &Gateway,
+    view: &ControlView,
+    code_hash: &[u8; 32],
+    key: Option<&[u8]>,
+    address: IpAddr,
+) -> Result<Token, Refusal> {
+    if let Some(token) = view.token_by_hash(code_hash)?.filter(|one| one.link_expires.is_some()) {
+        return Ok(token);
+    }
+    let now = view.now(gateway.clock().wall());
+    let may_be_lost = |token: &Token| {
+        token.activated.is_some_and(|at| now < at.plus(REPEAT_PERIOD))
+            && gateway.last_use(token).is_none()
+    };
+    if let Some(key) = key {
+        for kind in [SecretKind::Bearer, SecretKind::Client] {
+            let hash = kind.derive(gateway.sealer(), code_hash, key).hash;
+            if let Some(token) = view.token_by_hash(&hash)?.filter(may_be_lost) {
+                return Ok(token);
+            }
+        }
+    }
+    let guess = gateway.refused_guess(address, code_hash);
+    Err(guess.map_or_else(Refusal::Guessing, |()| Refusal::Unknown))
 }
 
 async fn activate(gateway: &Gateway, command: ActivateToken) -> Result<(), Refusal> {
@@ -181,6 +233,21 @@ async fn activate(gateway: &Gateway, command: ActivateToken) -> Result<(), Refus
         }
     }
     Err(Refusal::Unavailable)
+}
+
+/// Records the new expiry of the token that waited for this one's link, so that a restore repeats it.
+async fn record_overlap(
+    gateway: &Gateway,
+    before: &ControlView,
+    new: &Token,
+) -> Result<(), AdminError> {
+    let tokens = before.tokens_of_recipient(new.recipient)?;
+    let waits = |old: &&Token| old.replaced_by == Some(new.id) && old.pending_overlap.is_some();
+    if let Some(old) = tokens.iter().find(waits) {
+        let after = gateway.metadata().control(Freshness::Linearizable).await?;
+        audit::changes(Difference::between(before, &after, &Scope::Token(old.id))?.recorded());
+    }
+    Ok(())
 }
 
 /// The form also works without the script, which opens the portal after the download.
@@ -202,11 +269,13 @@ fn invitation(provider: Option<&str>, recipient: &RecipientInfo, token: &Token) 
     ))
 }
 
+/// The script offers the download again to a tab whose response was lost.
 fn refusal_page(message: &str) -> Html<String> {
     let message = escape(message);
     page(&format!(
         "<h1>This link does not work</h1>\n<p>{message}</p>\n\
-         <p>If you already have the profile, <a href=\"portal\">open it in the portal</a>.</p>"
+         <p>If you already have the profile, <a href=\"portal\">open it in the portal</a>.</p>\n\
+         <script type=\"module\" src=\"portal/portal.js\"></script>"
     ))
 }
 

@@ -200,6 +200,17 @@ pub(crate) fn checked_spec(spec: RecipientSpec) -> Result<RecipientSpec, AdminEr
     })
 }
 
+/// The stored settings of a recipient from [`checked_spec`].
+pub(crate) fn settings_row(spec: &RecipientSpec) -> RecipientSettings {
+    RecipientSettings {
+        suspended: spec.suspended.unwrap_or_default(),
+        properties: properties_row(spec.properties.clone()),
+        allowed_addresses: spec.allowed_addresses.clone(),
+        endpoint: spec.endpoint.clone().unwrap_or_default(),
+        limits: Some(limits_row(spec.limits)),
+    }
+}
+
 impl Admin {
     /// Authorises and creates a recipient from [`checked_spec`]. Returns how that widens access.
     pub(crate) async fn create_recipient(
@@ -217,14 +228,8 @@ impl Admin {
         let command = command::Kind::PutRecipient(PutRecipient {
             recipient_id: bytes_of(self.new_uuid()),
             name: spec.name.clone(),
+            settings: Some(settings_row(&spec)),
             description: spec.description,
-            settings: Some(RecipientSettings {
-                suspended: spec.suspended.unwrap_or_default(),
-                properties: properties_row(spec.properties),
-                allowed_addresses: spec.allowed_addresses,
-                endpoint: spec.endpoint.unwrap_or_default(),
-                limits: Some(limits_row(spec.limits)),
-            }),
             grant: shares_for(caller, &view, &spec.shares, grant).await?,
             ..PutRecipient::default()
         });

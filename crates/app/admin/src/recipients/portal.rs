@@ -31,6 +31,7 @@ pub(crate) fn routes(admin: Admin) -> Router {
         .on(MethodFilter::GET, &path("account"), Action::SharingListShares, account)
         .on(MethodFilter::GET, &path("usage"), Action::SharingListShares, usage)
         .on(MethodFilter::POST, &path("rotate"), Action::SharingRotateToken, rotate)
+        .on(MethodFilter::POST, &path("end-overlap"), Action::SharingRotateToken, end_overlap)
         .with_state(admin)
 }
 
@@ -46,15 +47,20 @@ async fn account(State(admin): State<Admin>, caller: Caller) -> Result<Json<Valu
     let view = admin.control(Freshness::Linearizable).await?;
     let token = view.token(recipient.token_id)?.ok_or(AuthError::InvalidToken)?;
     let may_rotate = caller.allows_also(Action::SharingRotateToken, &Resource::Server).await?;
+    let tokens = admin.tokens_with_uses(&view, token.recipient)?;
+    let previous = tokens.in_overlap_with(token.id).and_then(|old| old.expires);
     Ok(Json(json!({
         "provider": SHARING_PROVIDER_NAME.get(&view),
         "recipient": recipient.recipient_name,
         "endpoint": caller.endpoint(&view),
         "type": token.kind.as_str(),
         "expiresAt": token.expires.map(print_time),
-        "replaced": token.replaced_by.is_some(),
+        "replaced": token.is_replaced(),
+        "awaitsLink": token.pending_overlap.is_some(),
+        "previousExpiresAt": previous.map(print_time),
         "vendsCredentials": admin.gateway.may_vend(&caller.context()),
-        "mayRotate": may_rotate && token.replaced_by.is_none(),
+        "mayRotate": may_rotate && tokens.is_rotatable(token.id, &caller.principal.name()),
+        "mayEndOverlap": may_rotate,
     })))
 }
 
@@ -96,11 +102,16 @@ async fn usage(State(admin): State<Admin>, caller: Caller) -> Result<Json<Value>
     ))
 }
 
+/// A rotation has no options. The new token ends the old one, so that a lost response locks nobody out.
 #[derive(Default, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-struct Rotation {
-    /// Whether the old token ends now.
-    immediately: bool,
+#[serde(deny_unknown_fields)]
+struct Rotation {}
+
+async fn authorize_rotation(caller: &Caller) -> Result<&RecipientInfo, AdminError> {
+    caller.authorize(&Resource::Server).await.map_err(|denied| {
+        AdminError::from(denied).with_remedy("ask the provider for a new profile")
+    })?;
+    recipient_of(caller)
 }
 
 async fn rotate(
@@ -108,10 +119,15 @@ async fn rotate(
     caller: Caller,
     body: Body<Rotation>,
 ) -> Result<Json<Option<Profile>>, AdminError> {
-    caller.authorize(&Resource::Server).await.map_err(|denied| {
-        AdminError::from(denied).with_remedy("ask the provider for a new profile")
-    })?;
-    let issued =
-        admin.rotate_own(&caller, recipient_of(&caller)?, body.parse_or_default()?.immediately);
-    Ok(Json(issued.await?.profile))
+    let own = authorize_rotation(&caller).await?;
+    body.parse_or_default()?;
+    Ok(Json(admin.rotate_own(&caller, own).await?.profile))
+}
+
+async fn end_overlap(
+    State(admin): State<Admin>,
+    caller: Caller,
+) -> Result<Json<Value>, AdminError> {
+    admin.end_overlap(authorize_rotation(&caller).await?).await?;
+    Ok(Json(json!({})))
 }

@@ -1,14 +1,14 @@
 //! Validates the properties of a recipient.
 
 use crate::error::AdminError;
-use crate::shares::rule::required_properties;
+use crate::shares::rule::{PropertyNeeds, property_needs};
 use lakeport_diagnostics::{Advice, Warning};
 use lakeport_metadata::control::limits::PROPERTIES_OF_RECIPIENT_BYTES_MAX as BYTES_MAX;
 use lakeport_metadata::control::{ControlView, Properties};
 use std::collections::HashMap;
 
 /// The properties that the filters of each share need. Finding them reads all its tables, so a list does that once.
-pub(super) type RequiredProperties = HashMap<String, Vec<String>>;
+pub(super) type RequiredProperties = HashMap<String, PropertyNeeds>;
 
 const NAME_BYTES_MAX: usize = 128;
 
@@ -51,12 +51,16 @@ pub(super) fn warnings(
     let mut used = Properties::new();
     for share in shares {
         if !required.contains_key(share) {
-            required.insert(
-                share.clone(),
-                required_properties(view, crate::shares::find(view, share)?.id)?,
-            );
+            required
+                .insert(share.clone(), property_needs(view, crate::shares::find(view, share)?.id)?);
         }
-        for name in &required[share] {
+        warnings.extend(required[share].with_several_values(properties).map(|name| {
+            Warning::new(Advice::ClientCannotRead, format!(
+                "share '{share}' compares a column with one value of the property '{name}', but this recipient has several, \
+                 so its queries of those tables are refused: keep one value, or filter with IN (current_recipient('{name}'))"
+            ))
+        }));
+        for name in &required[share].required {
             match properties.get(name) {
                 Some(values) => used.extend([(name.clone(), values.clone())]),
                 None => warnings.push(Warning::new(Advice::ClientCannotRead, format!(

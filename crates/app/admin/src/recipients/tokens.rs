@@ -1,29 +1,29 @@
-//! Tokens of named recipients: create, list, rotate.
+//! Tokens of named recipients: create and list.
+
+pub(super) mod rotation;
 
 use super::access::{authorize_shares, granted_shares};
 use super::activation::activation_url;
-use super::views::{is_over, limits_row, profile, token_type};
+use super::views::{limits_row, profile, token_type};
 use super::{bytes_of, find};
 use crate::error::AdminError;
 use crate::json::{Body, print_time};
 use crate::router::Admin;
 use crate::routes::Routes;
 use crate::share_access::may_read_share;
-use crate::tokens::{created_token, lifetime, token_id};
+use crate::tokens::{created_token, lifetime};
 use axum::Json;
 use axum::extract::{Path, State};
 use bytes::Bytes;
 use http::StatusCode;
 use lakeport_admin_api::{
-    self as api, RecipientToken, RecipientTokenRequest, TokenList, TokenRotation, TokenType,
+    self as api, RecipientToken, RecipientTokenRequest, TokenList, TokenType,
 };
-use lakeport_diagnostics::Code;
-use lakeport_gateway::{AuthError, Caller, RecipientInfo, Resource, SecretKind, audit};
-use lakeport_iam::Action;
+use lakeport_gateway::{Caller, Resource, SecretKind, audit};
 use lakeport_metadata::Freshness;
-use lakeport_metadata::control::{ControlView, Recipient, Token, TokenKind};
+use lakeport_metadata::control::{ControlView, Recipient, TokenKind};
 use lakeport_proto::control::{self as row, CreateToken, IssueToken, TokenSettings, command};
-use lakeport_types::{ErrorClass, TimestampMs};
+use lakeport_types::TimestampMs;
 use std::time::Duration;
 use uuid::Uuid;
 
@@ -31,14 +31,12 @@ use uuid::Uuid;
 const LINK_TTL: Duration = Duration::from_secs(72 * 3_600);
 /// Links are left in mailboxes.
 const LINK_TTL_MAX: Duration = Duration::from_secs(30 * 86_400);
-/// Time for a recipient to install the new token.
-const OVERLAP: Duration = Duration::from_secs(86_400);
 
 pub(super) fn routes(routes: Routes) -> Routes {
     routes
         .on(&api::CREATE_RECIPIENT_TOKEN, create)
         .on(&api::LIST_RECIPIENT_TOKENS, list)
-        .on(&api::ROTATE_TOKEN, rotate)
+        .on(&api::ROTATE_TOKEN, rotation::rotate)
 }
 
 struct Wanted {
@@ -50,8 +48,15 @@ struct Wanted {
     link_ttl: Option<Duration>,
     limits: row::RateLimits,
     federation: Option<row::Federation>,
-    /// The token that it replaces, and the overlap.
-    replaces: Option<(Uuid, Duration)>,
+    replaces: Option<Replacement>,
+}
+
+#[derive(Clone, Copy)]
+struct Replacement {
+    old: Uuid,
+    overlap: Duration,
+    /// The unused token that an earlier rotation issued in place of `old`.
+    superseded: Option<Uuid>,
 }
 
 async fn create(
@@ -110,46 +115,6 @@ async fn create(
     Ok((StatusCode::CREATED, Json(issued)))
 }
 
-async fn rotate(
-    State(admin): State<Admin>,
-    caller: Caller,
-    Path(name): Path<String>,
-    body: Body<TokenRotation>,
-) -> Result<(StatusCode, Json<RecipientToken>), AdminError> {
-    let (view, recipient) = admin.recipient_to_issue_for(&caller, &name).await?;
-    // It also ends the old token.
-    let action = Action::DeltaSharingDeleteToken;
-    let resource = Resource::NamedRecipient(name);
-    caller.authorize_also(action, &resource).await?;
-    authorize_shares(&caller, action, &granted_shares(&view, recipient.id)?).await?;
-    let request = body.parse_or_default()?;
-    let now = view.now(admin.gateway.clock().wall());
-    let tokens = view.tokens_of_recipient(recipient.id)?;
-    let old = token_to_rotate(tokens, request.token_id.as_deref(), now)?;
-    let overlap = match request.overlap.as_deref() {
-        Some("0" | "0s" | "0m" | "0h" | "0d") => Duration::ZERO,
-        text => lifetime(&admin, "overlap", text)?.unwrap_or(OVERLAP),
-    };
-    let old_ttl = old.expires.map(|end| end.0.saturating_sub(old.created.0));
-    let old_ttl = old_ttl.map(|ms| Duration::from_secs(ms.div_ceil(1_000)));
-    let wanted = Wanted {
-        kind: old.kind,
-        description: old.description,
-        ttl: crate::tokens::within_maximum(
-            &view,
-            lifetime(&admin, "expires", request.expires.as_deref())?,
-            old_ttl,
-        )?,
-        link_ttl: link_ttl(&admin, request.activation_link, request.link_expires.as_deref())?,
-        limits: old.limits.into(),
-        federation: None,
-        not_after: None,
-        replaces: Some((old.id, overlap)),
-    };
-    let issued = admin.issue(&caller, recipient, wanted).await?;
-    Ok((StatusCode::CREATED, Json(issued)))
-}
-
 async fn list(
     State(admin): State<Admin>,
     caller: Caller,
@@ -162,34 +127,6 @@ async fn list(
 }
 
 impl Admin {
-    /// Replaces the caller's own token. The new one expires when the old one would have: only the provider extends access.
-    pub(super) async fn rotate_own(
-        &self,
-        caller: &Caller,
-        own: &RecipientInfo,
-        is_immediate: bool,
-    ) -> Result<RecipientToken, AdminError> {
-        let view = self.control(Freshness::Linearizable).await?;
-        let found = view.recipient(own.recipient_id)?.filter(|recipient| !recipient.is_suspended);
-        let (recipient, old) =
-            found.zip(view.token(own.token_id)?).ok_or(AuthError::InvalidToken)?;
-        if old.replaced_by.is_some() {
-            return Err(AdminError::invalid("this token was already rotated")
-                .with_remedy("use the new profile, or ask the provider for one"));
-        }
-        let wanted = Wanted {
-            kind: old.kind,
-            description: old.description,
-            ttl: crate::tokens::within_maximum(&view, None, None)?,
-            not_after: old.expires,
-            link_ttl: None,
-            limits: old.limits.into(),
-            federation: None,
-            replaces: Some((old.id, if is_immediate { Duration::ZERO } else { OVERLAP })),
-        };
-        self.issue(caller, recipient, wanted).await
-    }
-
     /// A recipient whose shares the caller may all manage and read: whoever issues a token can use it.
     pub(crate) async fn recipient_to_issue_for(
         &self,
@@ -236,7 +173,7 @@ impl Admin {
         wanted: Wanted,
     ) -> Result<RecipientToken, AdminError> {
         let name = recipient.name.unwrap_or_default();
-        let id = self.new_uuid();
+        let id = self.new_token_id(&wanted.description, wanted.ttl);
         let now = self.gateway.clock().wall();
         let kind = wanted.kind.as_str();
         audit::detail(&format_args!("recipient={name} token={id} type={kind}"));
@@ -249,7 +186,9 @@ impl Admin {
         let secret = secret.issue(self.gateway.random().as_ref());
         let link_ttl = wanted.link_ttl.map(|link| link.min(wanted.ttl.unwrap_or(link)));
         let end = |ttl: Option<Duration>| ttl.map_or(0, |ttl| now.plus(ttl).0);
-        let (replaced, overlap) = wanted.replaces.unzip();
+        let replaced = wanted.replaces.map(|replacement| replacement.old);
+        let overlap = wanted.replaces.map(|replacement| replacement.overlap);
+        let superseded = wanted.replaces.and_then(|replacement| replacement.superseded);
         let command = command::Kind::IssueToken(IssueToken {
             token: Some(CreateToken {
                 token_id: bytes_of(id),
@@ -271,10 +210,12 @@ impl Admin {
                 limits: Some(wanted.limits),
                 federation: wanted.federation,
                 link_expires_ms: end(link_ttl),
+                ..TokenSettings::default()
             }),
             recipient_revision: recipient.revision,
             replaces: replaced.map(bytes_of).unwrap_or_default(),
             overlap_ms: TimestampMs(0).plus(overlap.unwrap_or_default()).0,
+            supersedes: superseded.map(bytes_of).unwrap_or_default(),
         });
         let (outcome, widens) = self.propose_widening(command, &name).await?;
         let token = created_token(outcome)?;
@@ -301,6 +242,7 @@ impl Admin {
             link_expires_at: token.link_expires.map(print_time),
             description: token.description,
             replaced: replaced.map(|old| self.token_view(&view, old)).transpose()?,
+            superseded: superseded.map(|id| id.to_string()),
             guessed_endpoint: is_guessed.then_some(endpoint),
             widens,
         })
@@ -344,41 +286,4 @@ fn link_ttl(
         }
         (true, ttl) => Ok(Some(ttl.unwrap_or(LINK_TTL))),
     }
-}
-
-/// The named token, or else the only one with a secret that was not rotated, preferring unexpired ones.
-fn token_to_rotate(
-    mut tokens: Vec<Token>,
-    named: Option<&str>,
-    now: TimestampMs,
-) -> Result<Token, AdminError> {
-    if let Some(text) = named {
-        let id = token_id(text)?;
-        let token = tokens.into_iter().find(|token| token.id == id);
-        let token = token.ok_or_else(|| AdminError::no_such("NoSuchToken", "token", text))?;
-        return match (token.kind, token.replaced_by) {
-            (TokenKind::Oidc, _) => {
-                Err(AdminError::invalid("an oidc token has no secret to rotate")
-                    .with_remedy("create a new token, and remove this one"))
-            }
-            (_, Some(by)) => Err(AdminError::invalid("this token was already rotated")
-                .with_remedy(format!("rotate its replacement, {by}, or remove this one"))),
-            (_, None) => Ok(token),
-        };
-    }
-    tokens.retain(|token| token.kind != TokenKind::Oidc && token.replaced_by.is_none());
-    if tokens.iter().any(|token| !is_over(token, now)) {
-        tokens.retain(|token| !is_over(token, now));
-    }
-    if tokens.len() > 1 {
-        let ids: Vec<String> = tokens.iter().map(|token| token.id.to_string()).collect();
-        return Err(AdminError::invalid("the recipient has several tokens")
-            .with_remedy(format!("name the one to rotate: {}", ids.join(", "))));
-    }
-    tokens.pop().ok_or_else(|| {
-        let message = "the recipient has no token to rotate";
-        AdminError::new(ErrorClass::NotFound, "NoSuchToken", message)
-            .with_remedy("create one with `lakeport recipient token create ALIAS/RECIPIENT`")
-            .with_code(Code::NoTokenToRotate)
-    })
 }

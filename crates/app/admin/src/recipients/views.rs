@@ -12,6 +12,7 @@ use lakeport_gateway::{Caller, OAUTH_TOKEN_PATH, Resource, expires_soon};
 use lakeport_iam::Action;
 use lakeport_metadata::control::{ControlView, RateLimits, Recipient, Token, TokenKind};
 use lakeport_proto::control as row;
+use lakeport_settings::parse::interval_text;
 use lakeport_types::TimestampMs;
 
 /// Another node's clock may have dated a token.
@@ -57,17 +58,17 @@ impl Admin {
             tokens.iter().filter_map(|token| problem(view, token, now)).map(str::to_owned),
         );
         problems.extend((recipient.n_tokens == 0).then(|| "no token".to_owned()));
-        // An export has no warnings.
-        if caller.action() != Action::DeltaSharingListShares {
-            warnings.extend(super::properties::warnings(
-                view,
-                &recipient.properties,
-                &shares,
-                required,
-            )?);
-            let needed = shares.iter().flat_map(|share| &required[share]);
-            let missing = needed.filter(|name| !recipient.properties.contains_key(*name));
+        warnings.extend(super::properties::warnings(
+            view,
+            &recipient.properties,
+            &shares,
+            required,
+        )?);
+        for needs in shares.iter().map(|share| &required[share]) {
+            let missing = needs.missing(&recipient.properties);
             problems.extend(missing.map(|name| format!("lacks property {name}")));
+            let ambiguous = needs.with_several_values(&recipient.properties);
+            problems.extend(ambiguous.map(|name| format!("several values of property {name}")));
         }
         problems.sort();
         problems.dedup();
@@ -121,6 +122,7 @@ impl Admin {
             last_used_from: last_use.map(|used| used.address.to_string()),
             link_expires_at: token.link_expires.map(print_time),
             replaced_by: token.replaced_by.map(|id| id.to_string()),
+            pending_overlap: token.pending_overlap.map(|time| interval_text(time.as_secs().max(1))),
             limits: limits_view(token.limits),
             federation: token.federation.map(|policy| Federation {
                 issuer: policy.issuer,
@@ -147,13 +149,13 @@ fn problem(view: &ControlView, token: &Token, now: TimestampMs) -> Option<&'stat
     ];
     problems
         .into_iter()
-        .find(|(applies, _)| *applies && token.replaced_by.is_none())
+        .find(|(applies, _)| *applies && !token.is_replaced())
         .map(|(_, problem)| problem)
 }
 
 fn warning(view: &ControlView, token: &Token, now: TimestampMs) -> Option<String> {
     let id = token.id;
-    if token.replaced_by.is_some() {
+    if token.is_replaced() {
         None
     } else if token.is_expired(now) {
         Some(format!("token {id} has expired"))
@@ -175,7 +177,7 @@ pub(super) fn token_type(kind: TokenKind) -> TokenType {
     kind.as_str().to_owned().into()
 }
 
-fn limits_view(limits: RateLimits) -> Limits {
+pub(crate) fn limits_view(limits: RateLimits) -> Limits {
     Limits {
         requests_per_second: limits.requests_per_second,
         concurrency: limits.concurrency,

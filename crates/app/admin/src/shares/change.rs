@@ -25,6 +25,7 @@ pub(super) async fn apply(edit: &mut Edit<'_>, change: &ShareChange) -> Result<(
     if let Some(description) = &change.description {
         edit.describe(description)?;
     }
+    edit.set_notice(change.notice.as_deref())?;
     if change.publish.is_some() {
         edit.set_publishing(change.publish.as_deref()).await?;
     }
@@ -98,6 +99,9 @@ pub(super) async fn apply(edit: &mut Edit<'_>, change: &ShareChange) -> Result<(
         }
     }
     alterations.finish()?;
+    for schema in &change.remove_schemas {
+        edit.remove_empty_schema(schema)?;
+    }
     edit.warn_of_missing_properties().await
 }
 
@@ -209,7 +213,7 @@ async fn change_sources(
         if sources.contains_key(&folded) || added.contains(&folded) {
             let message = format!("schema '{schema}' already shares a namespace or prefix");
             let remedy = format!(
-                "use another schema, or replace it by also passing --remove {}",
+                "use another schema, or pass `--remove {}` to replace it",
                 shell_word(&format!("{schema}/*"))
             );
             return Err(AdminError::new(ErrorClass::AlreadyExists, "AlreadyExists", message)

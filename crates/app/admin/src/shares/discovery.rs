@@ -61,7 +61,7 @@ const READING_MAX: Duration = Duration::from_secs(10);
 const PAGES_MAX: usize = 100;
 /// Tables that one command removes: with the longest names they fill a quarter of it.
 const REMOVALS_MAX: usize = 128;
-const NO_LOG: &str =
+pub(super) const NO_LOG: &str =
     "it has no _delta_log folder: if tables are nested in it, share it as a prefix of its own";
 const OTHER_BUCKET: &str = "its files are outside the warehouse's bucket, and the namespace was not shared with permission to \
     read other buckets: add it by name, or have somebody who may read them pass `--reattach 'SCHEMA/*'` to `lakeport share update`";

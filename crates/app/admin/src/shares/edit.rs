@@ -16,7 +16,7 @@ use super::iceberg_views::{Resolution, report};
 use super::source::name_in;
 use super::terms::{Terms, base_of, check_folder, refuse_empty, sets_filters};
 use super::view::{lost_bucket_message, some_of};
-use super::{consequences, exposure, lineage, owner, publishing};
+use super::{consequences, exposure, lineage, owner, publishing, state};
 use crate::error::{AdminError, of_storage};
 use crate::recipients::bytes_of;
 use crate::router::Admin;
@@ -28,13 +28,13 @@ use lakeport_admin_api::{TableCheckView, TableOptionsView, TableRef};
 use lakeport_diagnostics::{Advice, Code, Warning};
 use lakeport_gateway::Caller;
 use lakeport_metadata::control::limits::{
-    COMMAND_BYTES_MAX, DESCRIPTION_BYTES_MAX, SCHEMAS_PER_SHARE_MAX, TABLES_PER_SHARE_MAX,
-    VOLUMES_PER_SHARE_MAX,
+    COMMAND_BYTES_MAX, DESCRIPTION_BYTES_MAX, NOTICE_BYTES_MAX, SCHEMAS_PER_SHARE_MAX,
+    TABLES_PER_SHARE_MAX, VOLUMES_PER_SHARE_MAX,
 };
 use lakeport_metadata::control::{
     ControlView, NEVER_REWRITE, OwnOptions, Restrictions, Rewrite, Share, ShareRule, SharedTable,
-    TableOptions, TableSource, VersionNumbering, WithheldTable, basis_revision, check_share_name,
-    check_shared_name, fold_name,
+    TABLE_STATES, TableOptions, TableSource, VersionNumbering, WithheldTable, basis_revision,
+    check_share_name, check_shared_name, fold_name,
 };
 use lakeport_proto::control::{
     AlterTable, CreateShare, NewSchema, TableName, UpdateShare, VolumeRow, command,
@@ -163,6 +163,27 @@ impl<'a> Edit<'a> {
         check_description(description)?;
         self.command.set_description = true;
         description.clone_into(&mut self.command.description);
+        Ok(())
+    }
+
+    /// Without a text, the share keeps its notice. An empty one removes it.
+    pub(crate) fn set_notice(&mut self, text: Option<&str>) -> Result<(), AdminError> {
+        let old = self.existing.as_ref().and_then(|share| share.notice.as_ref());
+        let Some(text) = text.filter(|text| *text != old.map_or("", |old| old.text.as_str()))
+        else {
+            return Ok(());
+        };
+        if text.len() > NOTICE_BYTES_MAX {
+            let message =
+                format!("the notice has {} bytes; the limit is {NOTICE_BYTES_MAX}", text.len());
+            return Err(AdminError::invalid(message));
+        }
+        if !self.view.has_level(TABLE_STATES)? {
+            let message = format!("a notice needs feature level {TABLE_STATES}");
+            let code = Code::FeatureLevelTooLow;
+            return Err(AdminError::invalid(message).with_remedy(code.advice()).with_code(code));
+        }
+        self.command.notice = Some(text.to_owned());
         Ok(())
     }
 
@@ -446,7 +467,7 @@ impl<'a> Edit<'a> {
             return Ok((new, None));
         }
         let source = Source::of_shared(&self.admin.sharing, self.view, table).await?;
-        let is_closed = self.stays_closed(&name, &source, &old, &mut new, requested, requested_for);
+        let is_closed = self.stays_closed(table, &source, &old, &mut new, requested, requested_for);
         if is_closed.await? {
             return Ok((new, None));
         }
@@ -552,6 +573,7 @@ impl<'a> Edit<'a> {
                 prunes_before_copy: update.prunes_before_copy.unwrap_or_default(),
                 rule: update.rule,
                 withhold: update.withhold,
+                notice: update.notice.unwrap_or_default(),
             }),
         }
     }
@@ -610,6 +632,7 @@ impl<'a> Edit<'a> {
         let mut warnings = self.report().warnings;
         if let Some(after) = self.preview()? {
             warnings.extend(exposure::warnings(&after, self.id, &mut Vec::new())?);
+            warnings.extend(state::control_warnings(&after, self.id)?);
         }
         Ok(warnings)
     }
@@ -688,7 +711,7 @@ impl<'a> Edit<'a> {
             (
                 &self.left_closed,
                 Advice::TableNotShared,
-                "stays closed. `share info` says why; to open it, name it with --table SCHEMA/TABLE and set all its filters",
+                "stays closed. `share info` prints the cause and the remedy",
             ),
             (
                 &self.keeping_own,

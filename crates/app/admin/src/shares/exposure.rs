@@ -1,4 +1,4 @@
-//! Finds the folder credentials of a share that open withheld files of its tables, and what a share does not serve.
+//! Finds the folder credentials of a share that open withheld files of its tables, and the volumes that it does not serve.
 
 use super::terms::{Terms, folder_url};
 use super::view::lost_bucket_message;
@@ -217,7 +217,7 @@ pub(super) fn opened_history(
     Ok(folders.overlaps(Opens::History).iter().map(describe).collect())
 }
 
-/// What a share does not serve, with remedies. Their causes are added to `diagnostics`.
+/// The volumes and folders that a share does not serve, with remedies. Their causes are added to `diagnostics`.
 pub(super) fn warnings(
     view: &ControlView,
     share: Uuid,
@@ -234,17 +234,6 @@ pub(super) fn warnings(
             "{message}, so recipients get no credentials for it: {remedy}"
         )));
     }
-    for table in &tables {
-        let schema = &table.schema;
-        let name = &table.name;
-        if let Some(bucket) = view.lost_bucket(table)? {
-            let message = lost_bucket_message(&bucket, schema, name);
-            diagnostics.push(Diagnostic::inline(Code::BucketDeleted { schema, table: name }));
-            all.extend(
-                (!table.discovered).then(|| not_shared(format!("{schema}.{name}: {message}"))),
-            );
-        }
-    }
     for volume in view.volumes(share, None, usize::MAX)? {
         if view.has_lost_bucket(&volume)? {
             let schema = &volume.schema;
@@ -254,7 +243,6 @@ pub(super) fn warnings(
             all.push(not_shared(format!("{schema}.{name}: {message}")));
         }
     }
-    all.extend(super::iceberg_views::report::warnings(view, &tables, diagnostics)?);
     if let more @ 1.. = all.len().saturating_sub(WARNINGS_MAX) {
         all.truncate(WARNINGS_MAX);
         all.push(Warning::new(Advice::PartialResult, format!("{more} more warnings are omitted")));

@@ -13,6 +13,7 @@ mod preview;
 mod publishing;
 pub(crate) mod rule;
 pub(crate) mod source;
+pub(crate) mod state;
 pub(crate) mod terms;
 mod uses;
 pub(crate) mod view;
@@ -42,7 +43,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::Instant;
 use uuid::Uuid;
-use view::{mark_closed, share_view};
+use view::share_view;
 
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes
@@ -78,6 +79,7 @@ async fn create(
     let default_history = SHARING_DEFAULT_HISTORY.try_get(&view)?;
     let mut edit = Edit::create(&admin, &caller, &view, &requested.name)?;
     edit.describe(&requested.description)?;
+    edit.set_notice(requested.notice.as_deref())?;
     edit.set_publishing(requested.publish.as_deref()).await?;
     edit.set_pruning(requested.prune_before_copy).await?;
     edit.set_rule(requested.rule.as_ref(), true).await?;
@@ -113,7 +115,9 @@ async fn list(State(admin): State<Admin>, caller: Caller) -> Result<Json<ShareLi
     let mut shares = Vec::new();
     for share in visible_shares(&caller, &view).await? {
         let warnings = owner::warning(&caller, &view, &share).await?.into_iter().collect();
-        shares.push(ShareView { warnings, ..share_view(&view, &share)? });
+        let mut shown = ShareView { warnings, ..share_view(&view, &share)? };
+        state::add_recorded(&view, &share, &mut shown)?;
+        shares.push(shown);
     }
     Ok(Json(ShareList { shares }))
 }
@@ -127,17 +131,15 @@ async fn get(
     let (view, share) = admin.settled_share(&name).await?;
     let mut response = share_view(&view, &share)?;
     response.warnings = exposure::warnings(&view, share.id, &mut response.diagnostics)?;
+    Box::pin(state::describe(&admin, &view, &share, state::Scope::Details(&caller), &mut response))
+        .await?;
     response.notes = consequences::abridged(consequences::of_share(&view, share.id)?);
     let of_history = history::warnings(&admin.sharing, &view, share.id).await?;
     response.warnings.extend(of_history);
     response.warnings.extend(owner::warning(&caller, &view, &share).await?);
-    preview::warn_of_missing_properties(&caller, &view, &share, &mut response).await?;
     admin.describe_published(&view, &share, &mut response).await?;
     iceberg_views::report::list_omitted(&view, share.id, &mut response)?;
     withheld::list(&view, share.id, &mut response)?;
-    let identities = &admin.sharing.history.versions.identities;
-    withheld::mark_replaced(identities, &view, share.id, &mut response).await?;
-    mark_closed(&admin.sharing, &view, &share, &mut response).await?;
     response.copying =
         view::copying(&view, &share, admin.sharing.copier.copy_progress(&view).await)?;
     view::add_diagnostics(&mut response);
@@ -305,6 +307,14 @@ impl Admin {
         }
         withheld::list(&view, share.id, &mut response)?;
         self.describe_published(&view, &share, &mut response).await?;
+        Box::pin(state::describe(
+            self,
+            &view,
+            &share,
+            state::Scope::Change(&changed),
+            &mut response,
+        ))
+        .await?;
         view::add_diagnostics(&mut response);
         Ok(Json(response))
     }

@@ -1,7 +1,6 @@
 //! A share as its recipients get it.
 
 use super::find_table;
-use super::iceberg_views::report;
 use super::view::some_of;
 use crate::error::{AdminError, of_storage};
 use crate::json::Body;
@@ -42,17 +41,8 @@ pub(super) async fn preview(
     let table = find_table(&view, &share, &schema, &name)?;
     may_read_table(&caller, &view, &full_name, &table.source).await?;
     may_read_allowed(&caller, &full_name, &table.options).await?;
-    if let Some(bucket) = view.lost_bucket(&table)? {
-        return Err(AdminError::invalid(super::view::lost_bucket_message(&bucket, &schema, &name)));
-    }
-    if view.has_lost_entry(&table.source)? {
-        let message =
-            format!("table '{full_name}' was dropped from the catalog, so recipients get nothing");
-        return Err(
-            AdminError::invalid(message).with_remedy("bring it back with `lakeport table undrop`")
-        );
-    }
-    if let Some(why) = report::closure(&view, &table)? {
+    if let Some(why) = super::state::refusal(&view, Some(&share), &table)? {
+        let why = format!("table '{full_name}': {why}");
         return Err(AdminError::invalid(why));
     }
     if view.view_state(&table)? == ViewState::Outdated {

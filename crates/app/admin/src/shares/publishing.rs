@@ -1,6 +1,5 @@
 //! Shares that don't publish every commit at once.
 
-use super::view::some_of;
 use super::{ATTEMPTS_MAX, exposure, find, source};
 use crate::condition::retry_if_stale;
 use crate::error::{AdminError, of_storage};
@@ -10,7 +9,7 @@ use crate::share_access::{authorize_on_share, may_read_share};
 use axum::Json;
 use axum::extract::{Path, State};
 use lakeport_admin_api::ShareView;
-use lakeport_diagnostics::{Advice, Code, Warning, shell_word};
+use lakeport_diagnostics::{Code, shell_word};
 use lakeport_gateway::Caller;
 use lakeport_metadata::Freshness;
 use lakeport_metadata::control::{
@@ -212,33 +211,7 @@ impl Admin {
         Ok(publish)
     }
 
-    async fn published_warning(
-        &self,
-        view: &ControlView,
-        table: &SharedTable,
-        version: u64,
-    ) -> Option<String> {
-        if table.start_version > version && !table.serves_reference() {
-            let why = "recipients can't read it until its start version is published, or you pass `--start-version current`";
-            return Some(why.to_owned());
-        }
-        if let Err(error @ TableError::InvalidView { .. }) =
-            self.sharing.validator.check_published(view, table).await
-        {
-            return Some(format!("recipients can't read the published version: {error}"));
-        }
-        table.options.lineage.as_ref()?.pending.as_ref().map(|_| {
-            let until = match table.publishing {
-                Publishing::Manual => "the share is published",
-                _ => "the delay has passed",
-            };
-            format!(
-                "it was rebuilt or dropped, and recipients keep the earlier table until {until}"
-            )
-        })
-    }
-
-    /// Adds the published versions, and a warning for the tables that have none that recipients can read.
+    /// Adds the versions that recipients see, as far as they are found quickly.
     pub(super) async fn describe_published(
         &self,
         view: &ControlView,
@@ -249,36 +222,15 @@ impl Admin {
             return Ok(());
         }
         let deadline = Instant::now() + READING_MAX;
-        let mut missing = BTreeMap::<String, Vec<String>>::new();
-        let mut published = Vec::new();
         for table in view.tables(share.id, None, usize::MAX)? {
-            let name = format!("{}.{}", table.schema, table.name);
-            let why = match timeout_at(deadline, self.sharing.history.versions.head(view, &table))
-                .await
-            {
-                Ok(Ok(head)) => {
-                    published.extend(head.map(|head| (name, head.version, table)));
-                    continue;
-                }
-                _ if table.awaits_publishing() => format!(
-                    "hidden from recipients until `lakeport share publish ALIAS/{}`",
-                    shell_word(&share.name)
-                ),
-                Ok(Err(error)) => error.to_string(),
-                Err(_) => break,
+            let head = self.sharing.history.versions.head(view, &table);
+            let Ok(head) = timeout_at(deadline, head).await else {
+                break;
             };
-            missing.entry(why).or_default().push(name);
-        }
-        for (name, version, table) in published {
-            response.published_versions.insert(name.clone(), version);
-            if let Ok(Some(why)) =
-                timeout_at(deadline, self.published_warning(view, &table, version)).await
-            {
-                missing.entry(why).or_default().push(name);
+            if let Ok(Some(head)) = head {
+                let name = format!("{}.{}", table.schema, table.name);
+                response.published_versions.insert(name, head.version);
             }
-        }
-        for (why, names) in &missing {
-            response.warnings.push(Warning::new(Advice::TableNotShared, why).about(some_of(names)));
         }
         Ok(())
     }

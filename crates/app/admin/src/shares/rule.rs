@@ -3,12 +3,14 @@
 use super::terms::Terms;
 use crate::error::AdminError;
 use lakeport_admin_api::{ShareRuleView, TableOptionsView};
-use lakeport_metadata::control::{ControlView, OwnOptions, ShareRule, SharedTable, TableOptions};
+use lakeport_metadata::control::{
+    ControlView, OwnOptions, Properties, ShareRule, SharedTable, TableOptions,
+};
 use lakeport_restrictions::Conflict;
 use lakeport_sharing_policy::access::exemption::is_restricted;
 use lakeport_sharing_policy::parameters;
-use lakeport_table_read::low_level::{LiteralType, parse_filter};
-use std::collections::BTreeSet;
+use lakeport_table_read::low_level::{LiteralType, Predicate, parse_filter};
+use std::collections::{BTreeMap, BTreeSet};
 use uuid::Uuid;
 
 /// For a table that the rule does not fit.
@@ -74,17 +76,64 @@ fn members(
 }
 
 /// The properties that the filters of a share need of a recipient, sorted.
+pub(crate) struct PropertyNeeds {
+    pub(crate) required: Vec<String>,
+    /// Those that a filter compares without `IN`.
+    pub(crate) single_valued: Vec<String>,
+}
+
+impl PropertyNeeds {
+    pub(crate) fn missing(&self, properties: &Properties) -> impl Iterator<Item = &String> {
+        self.required.iter().filter(|name| !properties.contains_key(*name))
+    }
+
+    /// The properties that have several values where a filter takes one.
+    pub(crate) fn with_several_values(
+        &self,
+        properties: &Properties,
+    ) -> impl Iterator<Item = &String> {
+        let has_several = |name: &&String| properties.get(*name).is_some_and(|all| all.len() > 1);
+        self.single_valued.iter().filter(has_several)
+    }
+}
+
 pub(crate) fn required_properties(
     view: &ControlView,
     share: Uuid,
 ) -> Result<Vec<String>, AdminError> {
+    Ok(property_needs(view, share)?.required)
+}
+
+pub(crate) fn property_needs(view: &ControlView, share: Uuid) -> Result<PropertyNeeds, AdminError> {
     let rule = view.share_by_id(share)?.and_then(|share| share.rule).unwrap_or_default();
     let of_rule = Terms::default().derived(&OwnOptions::default(), &rule)?.options;
     let members = members(view, share, &view.tables(share, None, usize::MAX)?)?;
-    let all = members.iter().map(|(_, options)| options).chain([&of_rule]).flat_map(parameters);
-    let properties = all.filter(|parameter| parameter.written_as == LiteralType::Property);
-    let names: BTreeSet<String> = properties.map(|parameter| parameter.text).collect();
-    Ok(names.into_iter().collect())
+    let all = members.iter().map(|(_, options)| options).chain([&of_rule]);
+    let texts = all.flat_map(|options| [&options.partition_filter, &options.row_filter]);
+    let texts: BTreeSet<&String> = texts.filter(|text| !text.is_empty()).collect();
+    let mut found = BTreeMap::new();
+    for filter in texts.into_iter().flat_map(|text| parse_filter(text)) {
+        add_properties(&filter, &mut found);
+    }
+    let single_valued = found.iter().filter(|(_, is_single)| **is_single);
+    let single_valued = single_valued.map(|(name, _)| name.clone()).collect();
+    Ok(PropertyNeeds { required: found.into_keys().collect(), single_valued })
+}
+
+/// Adds the properties that a filter names, each with whether it must have a single value.
+fn add_properties(filter: &Predicate, found: &mut BTreeMap<String, bool>) {
+    let (literals, is_single) = match filter {
+        Predicate::And(all) | Predicate::Or(all) => {
+            return all.iter().for_each(|one| add_properties(one, found));
+        }
+        Predicate::Not(inner) => return add_properties(inner, found),
+        Predicate::Compare { literal, .. } => (std::slice::from_ref(literal), true),
+        Predicate::In(_, literals) => (literals.as_slice(), false),
+        _ => return,
+    };
+    for literal in literals.iter().filter(|one| one.written_as == LiteralType::Property) {
+        *found.entry(literal.text.clone()).or_default() |= is_single;
+    }
 }
 
 fn depends_on_recipient(options: &TableOptions) -> bool {

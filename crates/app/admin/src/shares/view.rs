@@ -2,7 +2,7 @@
 
 use super::iceberg_views::report;
 use super::terms::{Terms, base_of};
-use super::{rule, source};
+use super::{rule, source, state, withheld};
 use crate::error::AdminError;
 use crate::json::print_time;
 use lakeport_admin_api::{
@@ -12,23 +12,20 @@ use lakeport_admin_api::{
 use lakeport_diagnostics::{Code, Diagnostic};
 use lakeport_metadata::control::{ControlView, Schema, Share, SharedTable, TableSource};
 use lakeport_sharing_files::CopyProgress;
-use lakeport_sharing_pipeline::Pipeline;
-use lakeport_table_read::Error as TableError;
-use lakeport_types::{ErrorClass, HasClass};
-use std::sync::Arc;
-use std::time::Duration;
+use lakeport_types::TimestampMs;
 
-/// Time for finding the closed tables of one share. `share doctor` checks all of them, however long it takes.
-const VERIFYING_MAX: Duration = Duration::from_secs(5);
 /// Tables that a note or warning names before it only counts the others.
 const NAMES_LISTED: usize = 5;
 
 pub(crate) fn share_view(view: &ControlView, share: &Share) -> Result<ShareView, AdminError> {
     let schemas = view.schemas(share.id, None, usize::MAX)?.into_iter();
+    let properties = rule::property_needs(view, share.id)?;
     Ok(ShareView {
         id: share.id.to_string(),
         name: share.name.clone(),
         description: share.description.clone(),
+        notice: share.notice.as_ref().map(|notice| notice.text.clone()),
+        notice_set_at: share.notice.as_ref().map(|notice| print_time(TimestampMs(notice.set_ms))),
         schemas: schemas
             .map(|schema| schema_view(view, share, schema))
             .collect::<Result<_, _>>()?,
@@ -37,7 +34,8 @@ pub(crate) fn share_view(view: &ControlView, share: &Share) -> Result<ShareView,
         revision: share.revision,
         publish: share.publishing.text(),
         rule: share.rule.as_ref().map(rule::view_of),
-        required_properties: rule::required_properties(view, share.id)?,
+        required_properties: properties.required,
+        single_valued_properties: properties.single_valued,
         owner: share.owner.clone(),
         prune_before_copy: Some(share.prunes_before_copy),
         copying: Vec::new(),
@@ -81,8 +79,10 @@ fn schema_view(
         location: volume.location,
     });
     let skipped = schema.source.iter().flat_map(|source| &source.skipped);
-    let skipped = skipped
-        .map(|table| SkippedTableView { name: table.name.clone(), reason: table.reason.clone() });
+    let skipped = skipped.map(|table| SkippedTableView {
+        name: table.name.clone(),
+        reason: withheld::named_reason(&schema.name, &table.reason),
+    });
     let with_own = |table: &SharedTable| -> Result<TableView, AdminError> {
         let terms = Terms::of_table(table);
         let mut shown = table_view(view, table)?;
@@ -147,11 +147,9 @@ pub(crate) fn table_view(view: &ControlView, table: &SharedTable) -> Result<Tabl
             }
         }
     };
-    let lost = view.lost_bucket(table)?.filter(|_| !removed);
-    let lost = lost.map(|bucket| lost_bucket_message(&bucket, &table.schema, &table.name));
     let version = report::version(view, table)?;
     Ok(TableView {
-        closed: lost.or(report::closure(view, table)?),
+        closed: state::refusal(view, None, table)?,
         view: table
             .options
             .view
@@ -169,10 +167,7 @@ pub(crate) fn table_view(view: &ControlView, table: &SharedTable) -> Result<Tabl
 
 /// Why a table or volume whose bucket was deleted is not served, and the remedy.
 pub(super) fn lost_bucket_message(bucket: &str, schema: &str, table: &str) -> String {
-    format!(
-        "bucket '{bucket}' was deleted since it was shared, and a later bucket of that name is not shared. {}",
-        Code::BucketDeleted { schema, table }.advice()
-    )
+    format!("{}. {}", state::bucket_deleted(bucket), Code::BucketDeleted { schema, table }.advice())
 }
 
 /// Adds the causes of the messages that came as plain text.
@@ -183,6 +178,14 @@ pub(super) fn add_diagnostics(share: &mut ShareView) {
         texts.extend(schema.skipped.iter().map(|table| table.reason.as_str()));
     }
     share.diagnostics.extend(Diagnostic::find_in(&texts));
+    for property in &share.required_properties {
+        let missing = Diagnostic::inline(Code::MissingProperty { property });
+        if texts.iter().any(|text| text.contains(&missing.advice))
+            && !share.diagnostics.contains(&missing)
+        {
+            share.diagnostics.push(missing);
+        }
+    }
 }
 
 /// The first names of a list, and how many more it has.
@@ -192,50 +195,4 @@ pub(super) fn some_of(names: &[String]) -> String {
         0 => first,
         more => format!("{first} and {more} more"),
     }
-}
-
-/// Marks the tables whose published or latest schema no longer fits their columns or filters.
-pub(super) async fn mark_closed(
-    sharing: &Arc<Pipeline>,
-    view: &ControlView,
-    share: &Share,
-    response: &mut ShareView,
-) -> Result<(), AdminError> {
-    let deadline = tokio::time::Instant::now() + VERIFYING_MAX;
-    for schema in &mut response.schemas {
-        for table_view in
-            schema.tables.iter_mut().filter(|table| !table.removed && table.closed.is_none())
-        {
-            let table = view.table(share.id, &schema.name, &table_view.name)?;
-            let Some(table) =
-                table.filter(|table| table.restrictions().withholds_columns_or_rows())
-            else {
-                continue;
-            };
-            let check = async {
-                if table.is_held_back()
-                    && let Err(error @ TableError::InvalidView { .. }) =
-                        sharing.validator.check_published(view, &table).await
-                {
-                    return Err(error);
-                }
-                let retained = sharing.validator.retained_head(view, &table).await?;
-                sharing.validator.check_at(&table.source, &table.options, retained.as_ref()).await
-            };
-            match tokio::time::timeout_at(deadline, check).await {
-                Ok(Err(error)) if error.class() == ErrorClass::InvalidInput => {
-                    let mut why = error.to_string();
-                    if table.options.view.is_some() {
-                        let (advice, diagnostic) = report::approval(view, &table)?;
-                        why = format!("{}. {}", report::cause_of(&why), advice);
-                        response.diagnostics.push(diagnostic);
-                    }
-                    table_view.closed = Some(why);
-                }
-                Ok(_) => {}
-                Err(_) => return Ok(()),
-            }
-        }
-    }
-    Ok(())
 }

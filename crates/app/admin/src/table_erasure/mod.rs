@@ -2,6 +2,7 @@
 //!
 //! It is safe to repeat. What it can't remove is recorded with the erasure, which is then never reported as complete.
 
+mod readers;
 mod redaction;
 
 use crate::error::AdminError;
@@ -69,6 +70,9 @@ pub(crate) async fn erase(
             "This erases the table's earlier versions, and all that was deleted in its folder, for good.",
         )?;
     }
+    // The files that promised changes need are still retained.
+    let followers = admin.sharing.change_keeper.keep(&folders, spec.dry_run).await;
+    Box::pin(readers::report(&caller, followers.map_err(unavailable)?, &mut run.done)).await?;
     for folder in &folders {
         Box::pin(run.clear(folder, spec.location.is_some(), &held_back)).await?;
     }

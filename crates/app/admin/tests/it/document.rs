@@ -267,9 +267,27 @@ fn audit() -> Vec<(&'static str, &'static str, String, Value)> {
         ("POST", "/audit/readers", json!({"source": "s3://lake/orders", "column": "id"})),
         ("POST", "/audit/export", json!({"text": "webhook"})),
         ("POST", "/share-activity", json!({"table": "orders", "interval": "1h"})),
+        ("POST", "/share-usage", json!({"interval": "day", "byTable": true})),
+        ("POST", "/share-usage/export", json!({})),
     ];
     let request =
         |(method, path, body): (_, &'static str, _)| (method, path, path.to_owned(), body);
+    routes.into_iter().map(request).collect()
+}
+
+fn declarations() -> Vec<(&'static str, &'static str, String, Value)> {
+    let table = json!({"name": "t", "delta": "s3://lake/orders", "options": {"history": true}});
+    let schemas = json!([{"name": "s", "tables": [table]}]);
+    let routes = [
+        ("PUT", "/shares/{share}", json!({"name": "declared", "schemas": schemas})),
+        ("GET", "/shares/{share}/config", Value::Null),
+        ("PUT", "/recipients/{recipient}", json!({"name": "declared", "shares": ["declared"]})),
+        ("GET", "/recipients/{recipient}/config", Value::Null),
+    ];
+    let request = |(method, route, body): (_, &'static str, _)| {
+        let path = route.replace("{share}", "declared").replace("{recipient}", "declared");
+        (method, route, path, body)
+    };
     routes.into_iter().map(request).collect()
 }
 
@@ -322,6 +340,7 @@ async fn bodies_are_as_the_document_says() {
         .chain(crate::doctor::requests(&world, &issuer).await)
         .chain(tables(&world).await)
         .chain(crate::table_access::requests(&world).await)
+        .chain(declarations())
         .chain(membership())
         .chain(audit())
         .chain(events())
@@ -333,6 +352,12 @@ async fn bodies_are_as_the_document_says() {
     {
         let at = format!("{method} {route}");
         let operation = &document["paths"][route][method.to_lowercase()];
+        if let Some(planning) =
+            document["paths"][format!("/plan{route}")].get(method.to_lowercase())
+        {
+            let plan = world.done("root", method, &format!("/plan{path}"), &body).await;
+            conform(&document, &schema_of(&planning["responses"]["2XX"]["content"]), &plan, &at);
+        }
         let answer = world.done("root", method, &path, &body).await;
         let taken = (&operation["requestBody"]["content"], &body);
         let given = (&operation["responses"]["2XX"]["content"], &answer);
@@ -344,15 +369,14 @@ async fn bodies_are_as_the_document_says() {
         }
     }
     // None is described and never sent, apart from those that need a second store, a directory or the leader's jobs: client tests send these.
-    let mut local = document.clone();
     let elsewhere = ["/replication/", "/restores", "/ldap", "/dropped-tables"];
-    let paths = local["paths"].as_object_mut().unwrap();
+    let mut paths = document["paths"].as_object().unwrap().clone();
     paths.retain(|path, _| !elsewhere.iter().any(|part| path.contains(part)));
-    let described = local.to_string().matches("application/json").count();
-    assert_eq!(n_bodies + 1, described, "one more: that of errors");
+    paths.retain(|path, _| !path.starts_with("/plan/"));
+    assert_eq!(n_bodies, json!(paths).to_string().matches("application/json").count());
 
     let (status, error) = world.ask("root", "GET", "/users/nobody", &Value::Null).await;
     assert_eq!(status, 404);
-    let content = &document["components"]["responses"]["Error"]["content"];
+    let content = &document["components"]["responses"]["NotFound"]["content"];
     conform(&document, &schema_of(content), &error, "error");
 }

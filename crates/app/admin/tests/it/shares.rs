@@ -104,7 +104,21 @@ async fn a_table_is_called_as_it_is_now() {
         let table = &share["schemas"][0]["tables"][0];
         assert_eq!((&table["table"], &table["removed"]), (&json!(name), &removed));
         let list = world.done("root", "GET", "/shares", &Value::Null).await;
-        assert_eq!(list["shares"], json!([share]));
+        // Only the details read the table, whose metadata file does not exist here, and have remedies.
+        let declared = |mut share: Value| {
+            for field in ["tableStates", "warnings", "diagnostics"] {
+                share.as_object_mut().unwrap().remove(field);
+            }
+            share["schemas"][0]["tables"][0].as_object_mut().unwrap().remove("closed");
+            share
+        };
+        assert_eq!(list["shares"].as_array().unwrap().len(), 1);
+        assert_eq!(declared(list["shares"][0].clone()), declared(share.clone()));
+        if removed == true {
+            for shown in [&list["shares"][0], &share] {
+                assert_eq!(shown["tableStates"][0]["conditions"][0]["cause"], "TableDropped");
+            }
+        }
     };
     check("t", Value::Null).await;
     let rename = RenameEntry {

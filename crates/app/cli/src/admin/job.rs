@@ -256,8 +256,15 @@ fn shortfall(job: &Job) -> Option<String> {
         let found: Vec<String> = found.map(|(n, what)| format!("{n} {what}")).collect();
         (!found.is_empty()).then(|| format!("{summary}: {}", found.join(", ")))
     };
+    let unhealed = problems(
+        "problems remain",
+        &[
+            (job.writes_lost, "objects or parts can't be rebuilt"),
+            (job.shards_left, "shards could not be checked or rebuilt"),
+        ],
+    );
     match (&job.state, &job.census) {
-        (JobState::Failed, _) => Some(job.message.clone()),
+        (JobState::Failed, _) => unhealed.or_else(|| Some(job.message.clone())),
         (JobState::Stopped, _) => Some("it was stopped before it finished".to_owned()),
         (JobState::Done, Some(census)) => problems(
             "not all shards are intact",
@@ -267,13 +274,7 @@ fn shortfall(job: &Job) -> Option<String> {
                 (census.unknown, "unreachable"),
             ],
         ),
-        (JobState::Done, None) => problems(
-            "problems remain",
-            &[
-                (job.writes_lost, "objects or parts can't be rebuilt"),
-                (job.shards_left, "shards could not be checked or rebuilt"),
-            ],
-        ),
+        (JobState::Done, None) => unhealed,
         (JobState::Running | JobState::Other(_), _) => None,
     }
 }
@@ -399,6 +400,7 @@ mod tests {
         job.shards_left = 3;
         let message = "problems remain: 3 shards could not be checked or rebuilt";
         assert_eq!(shortfall(&job).as_deref(), Some(message));
+        job.state = JobState::Failed;
         job.writes_lost = 1;
         assert!(shortfall(&job).is_some_and(|message| message.contains("1 objects")));
         job.state = JobState::Running;

@@ -112,12 +112,14 @@ pub(crate) async fn vacuum(args: VacuumArgs, context: &Context) -> Result<(), Cl
 
 /// The steps of an erasure that change a Delta table's data files. Returns what they have left.
 pub(crate) async fn erase(
+    alias: &str,
+    folder: TableRef,
     word: &str,
     is_dry: bool,
     takes_uncommitted: bool,
     context: &Context,
 ) -> Result<Vec<String>, ClientError> {
-    let table = find_table(word, context).await?;
+    let table = Named { alias: alias.to_owned(), table: folder, full_path: word.to_owned() };
     look_after_one(table, Work::Erase { is_dry, takes_uncommitted }, None, context).await
 }
 

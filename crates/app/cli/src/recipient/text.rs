@@ -27,6 +27,7 @@ pub(super) fn row(recipient: &RecipientView) -> Vec<String> {
 pub(super) fn token_row(token: &TokenView) -> Vec<String> {
     let state = match token {
         TokenView { expired: true, .. } => "expired",
+        TokenView { pending_overlap: Some(_), .. } => "rotation pending",
         TokenView { replaced_by: Some(_), .. } => "rotated",
         TokenView { link_expires_at: Some(_), .. } => "not activated",
         TokenView { expires_soon: true, .. } => "expires soon",
@@ -97,7 +98,16 @@ pub(super) fn issued(token: &RecipientToken) -> String {
     ];
     if let Some(old) = &token.replaced {
         let end = local_or_never(old.expires_at.as_deref());
-        lines.push(format!("Replaces: {}, valid until {end}", old.token_id));
+        let id = &old.token_id;
+        lines.push(match &old.pending_overlap {
+            Some(overlap) => {
+                format!("Replaces: {id}, which ends {overlap} after the link is used (own expiry: {end})")
+            }
+            None => format!("Replaces: {id}, valid until {end}"),
+        });
+    }
+    if let Some(id) = &token.superseded {
+        lines.push(format!("Removed: {id}, the unused token of the previous rotation"));
     }
     if let Some(url) = &token.activation_url {
         let end = local_or_never(token.link_expires_at.as_deref());

@@ -125,7 +125,7 @@ struct RotateArgs {
     named: Named,
     /// The token to replace (default: the recipient's only current one)
     token_id: Option<String>,
-    /// How long the old token stays valid, such as 7d; 0 ends it now (default: 24h)
+    /// How long the old token stays valid once the new profile is fetched, such as 7d; 0 ends it now (default: 24h)
     #[arg(long, value_name = "DURATION")]
     overlap: Option<String>,
     /// Lifetime or last day of the new token (default: that of the old one)

@@ -3,8 +3,9 @@
 use super::Backups;
 use super::state::Config;
 use lakeport_backup::{AccessSnapshot, Recipient};
-use lakeport_jobs::{Failure, Job};
+use lakeport_jobs::{Failure, Gauges, Job};
 use lakeport_metadata::{Freshness, Plane};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -28,13 +29,14 @@ impl Backups {
         let mut saved = Saved::default();
         loop {
             let pause = LOOK_EVERY.max(std::mem::take(&mut saved.rest));
-            job.round_after(pause, self.save_if_changed(&mut saved)).await;
+            job.round_after(pause, self.save_if_changed(&job, &mut saved)).await;
         }
     }
 
-    async fn save_if_changed(&self, saved: &mut Saved) -> Result<(), Failure> {
+    async fn save_if_changed(&self, job: &Job, saved: &mut Saved) -> Result<(), Failure> {
         if !self.node.runs_jobs_of(Plane::Control) {
             *saved = Saved::default();
+            job.report(Gauges::default());
             return Ok(());
         }
         let view = self.node.client().control(Freshness::Confirmed).await?;
@@ -84,8 +86,11 @@ impl Backups {
             }
             saved.revisions = revisions;
         }
-        metrics::gauge!("lakeport_backup_access_revision")
-            .set(saved.digest.map_or(0, |_| revision) as f64);
+        let mut gauges = Gauges::default();
+        let current = saved.digest.map_or(0, |_| revision);
+        gauges.set("lakeport_backup_access_revision", &[], current as f64);
+        let node = Arc::clone(&self.node);
+        job.report_while(gauges, move || node.runs_jobs_of(Plane::Control));
         Ok(())
     }
 }

@@ -258,6 +258,7 @@ fn describe_config(config: Config) -> api::BackupConfig {
     api::BackupConfig {
         location: config.location.to_string(),
         endpoint: config.location.endpoint().map(str::to_owned),
+        region: config.location.region().map(str::to_owned),
         key_id: key_id(&config),
         every: config.every,
         keep: config.keep,

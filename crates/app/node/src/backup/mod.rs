@@ -44,6 +44,7 @@ pub(crate) struct Backups {
     meta_dirs: Vec<PathBuf>,
     /// For health reports.
     notices: Arc<parking_lot::RwLock<Vec<String>>>,
+    problem: Arc<parking_lot::RwLock<Option<String>>>,
     /// Held while this node runs a backup.
     guard: Arc<tokio::sync::Mutex<()>>,
 }
@@ -78,6 +79,7 @@ impl Backups {
             ca_file: setup.args.ca_file.clone(),
             meta_dirs: setup.args.meta_dir.clone(),
             notices: Arc::clone(&health.backup_notices),
+            problem: Arc::clone(&health.backup_problem),
             guard: Arc::default(),
         };
         let holder = backups.clone();

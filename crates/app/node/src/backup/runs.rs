@@ -6,8 +6,8 @@ use super::freeze::Job;
 use super::state::{Config, Run, Status};
 use anyhow::Result;
 use lakeport_admin::AdminError;
-use lakeport_backup::{BackupId, Error, Recipient};
-use lakeport_jobs::{Failure, Round};
+use lakeport_backup::{BackupId, Error, Recipient, print_time};
+use lakeport_jobs::{Failure, Gauges, Round};
 use lakeport_metadata::control::ControlView;
 use lakeport_metadata::{Freshness, Plane, is_future};
 use lakeport_types::{ErrorClass, TimestampMs, parse_duration};
@@ -23,13 +23,18 @@ impl Backups {
     /// Keeps the schedule and the metrics.
     pub(crate) async fn run(self, job: lakeport_jobs::Job) {
         // Without a quorum the age still has to grow.
-        let mut last_good = None;
+        let mut last_good: Option<u64> = None;
         let mut reported = None;
         loop {
             self.exports.release_expired();
             job.round(self.round(&mut last_good, &mut reported)).await;
-            let age = last_good.map_or(0, |at: u64| self.clock.wall().0.saturating_sub(at));
-            metrics::gauge!("lakeport_backup_age_seconds").set((age / 1_000) as f64);
+            if let Some(at) = last_good {
+                let age_s = self.clock.wall().0.saturating_sub(at) / 1_000;
+                let mut gauges = Gauges::default();
+                gauges.set("lakeport_backup_age_seconds", &[], age_s as f64);
+                gauges.set("lakeport_backup_failed", &[], self.problem.read().is_some());
+                job.report(gauges);
+            }
             job.pause(LOOK_EVERY).await;
         }
     }
@@ -51,6 +56,10 @@ impl Backups {
         *last_good = success.or(view.cluster()?.map(|cluster| cluster.bootstrapped.0));
         let coverage = self.coverage(&view, config.as_ref(), &status)?;
         *self.notices.write() = notices(config.as_ref(), coverage);
+        let is_latest =
+            |run: &Run| Some(run.started_ms) > success && !is_future(run.started_ms, now);
+        let failure = status.last_failure.clone().filter(is_latest);
+        *self.problem.write() = failure.as_ref().filter(|_| config.is_some()).map(problem);
         let is_scheduler = !is_paused && self.node.runs_jobs_of(Plane::Control);
         let has_lapsed =
             is_scheduler && view.cluster_time().is_ok() && self.with_lapse(&view)?.is_some();
@@ -73,10 +82,7 @@ impl Backups {
             }
             _ => {}
         }
-        let is_latest = |run: &Run| {
-            due.is_some() && Some(run.started_ms) > success && !is_future(run.started_ms, now)
-        };
-        Ok(match status.last_failure.filter(is_latest) {
+        Ok(match failure.filter(|_| due.is_some()) {
             None => Round::Done,
             Some(run) if reported.as_ref() == Some(&run.id) => Round::Pending,
             Some(run) => {
@@ -216,6 +222,15 @@ impl Backups {
         })
         .await
     }
+}
+
+/// The health reason for a failed backup. It omits the error, because health is served without authentication.
+fn problem(run: &Run) -> String {
+    format!(
+        "the latest metadata backup failed ({}): `lakeport admin backup status ALIAS` has the cause; fix it, and run \
+         `lakeport admin backup create ALIAS`",
+        print_time(TimestampMs(run.started_ms))
+    )
 }
 
 /// When the next scheduled backup starts. A time that a wrong clock has recorded in the future delays nothing.

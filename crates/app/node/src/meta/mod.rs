@@ -5,5 +5,6 @@ mod plan;
 mod reconciler;
 mod store;
 
+pub(crate) use plan::needed as needed_copies;
 pub(crate) use reconciler::MetaReconciler;
 pub(crate) use store::{MetaStore, MetadataLost, clear_metadata};

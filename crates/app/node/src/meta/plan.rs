@@ -17,7 +17,7 @@ pub(super) fn stays(drive: &Drive, map: &ClusterMap) -> bool {
     }
 }
 
-pub(super) fn needed(map: &ClusterMap, node: NodeId) -> usize {
+pub(crate) fn needed(map: &ClusterMap, node: NodeId) -> usize {
     let members = map.nodes.values();
     let members = members.filter(|n| n.state != NodeState::NodeRemoved && !n.lost);
     let mut drives: BTreeMap<NodeId, usize> = members.map(|n| (n.id, 0)).collect();

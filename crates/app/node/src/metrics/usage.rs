@@ -1,16 +1,15 @@
 //! Objects and bytes of each bucket, from the counters that the index keeps with every write.
 //!
-//! A node reports the buckets of the index groups that it leads, and only when it is scraped. The series are rendered
-//! here and not by the recorder, because they must disappear with their bucket.
+//! A node reports the buckets of the index groups that it leads, and only when it is scraped.
 
 use futures::future::join_all;
 use lakeport_heal::Duties;
+use lakeport_jobs::Gauges;
 use lakeport_object::{BucketHandle, Engine, Error};
 use lakeport_types::{BucketId, BucketName, IndexGroupId};
 use parking_lot::Mutex;
 use std::cmp::Reverse;
 use std::collections::HashMap;
-use std::fmt::Write;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
@@ -63,8 +62,8 @@ impl Usage {
         })
     }
 
-    /// The latest counts in the text format.
-    pub(super) async fn render(self: Arc<Self>) -> String {
+    /// The latest counts.
+    pub(super) async fn gauges(self: Arc<Self>) -> Gauges {
         let is_due = Instant::now() >= self.last.lock().1;
         if is_due && let Ok(permit) = Arc::clone(&self.counting).try_acquire_owned() {
             let usage = Arc::clone(&self);
@@ -84,17 +83,14 @@ impl Usage {
             bytes: a.bytes + b.bytes,
         });
         rows.extend(others.map(|counts| (OTHER_BUCKETS, counts)));
-        let mut text = String::new();
-        let mut family = |name: &str, value: fn(&Counts) -> u64| {
-            let _ = writeln!(text, "# TYPE {name} gauge");
-            for (bucket, counts) in &rows {
-                let _ = writeln!(text, "{name}{{bucket=\"{bucket}\"}} {}", value(counts));
-            }
-        };
-        family("lakeport_bucket_objects", |counts| counts.objects);
-        family("lakeport_bucket_versions", |counts| counts.versions);
-        family("lakeport_bucket_size_bytes", |counts| counts.bytes);
-        text
+        let mut gauges = Gauges::default();
+        for (bucket, counts) in rows {
+            let labels = [("bucket", bucket)];
+            gauges.set("lakeport_bucket_objects", &labels, counts.objects as f64);
+            gauges.set("lakeport_bucket_versions", &labels, counts.versions as f64);
+            gauges.set("lakeport_bucket_size_bytes", &labels, counts.bytes as f64);
+        }
+        gauges
     }
 
     async fn refresh(&self) {

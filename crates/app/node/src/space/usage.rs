@@ -5,8 +5,8 @@ use crate::drive_set::DriveSet;
 use crate::recovery_window::pause_after;
 use futures::future::join_all;
 use lakeport_admin_api::{HeldSpace, Holder, SpaceUsage};
-use lakeport_jobs::{Failure, Job};
-use lakeport_metadata::Freshness;
+use lakeport_jobs::{Failure, Gauges, Job};
+use lakeport_metadata::{Freshness, Plane};
 use lakeport_proto::control::NodeState;
 use lakeport_proto::index::GroupSpace;
 use lakeport_rpc::{Method, Refusal};
@@ -173,7 +173,7 @@ impl Space {
             let began = Instant::now();
             job.round(async {
                 // Health reports an index group that does not respond anyway. The last figures stay meanwhile.
-                if let Err(error) = self.report().await {
+                if let Err(error) = self.report(&job).await {
                     tracing::debug!(error = error.0, "the drives' space can't be measured");
                 }
                 Ok::<_, Failure>(())
@@ -183,7 +183,7 @@ impl Space {
         }
     }
 
-    async fn report(&self) -> Result<(), Failure> {
+    async fn report(&self, job: &Job) -> Result<(), Failure> {
         let view = self.metadata.control(Freshness::Confirmed).await?;
         let least = RECOVERY_MIN_FREE_PERCENT.get(&view);
         let is_leader = self.is_leader();
@@ -193,24 +193,9 @@ impl Space {
         drop(view);
         let usage = if is_wanted { self.clone().usage().await? } else { SpaceUsage::default() };
         // Only the leader reports them, so that a sum over the nodes is right.
-        let publish = |key: &'static str, bytes: u64| {
-            metrics::gauge!("lakeport_space_bytes", "holder" => key).set(if is_leader {
-                bytes as f64
-            } else {
-                0.0
-            });
-        };
-        for holder in Holder::ALL {
-            publish(
-                holder.key(),
-                usage
-                    .holders
-                    .iter()
-                    .find(|held| held.holder == *holder)
-                    .map_or(0, |held| held.bytes),
-            );
-        }
-        publish("other", usage.other_bytes);
+        let gauges = if is_leader { gauges(&usage) } else { Gauges::default() };
+        let node = Arc::clone(&self.node);
+        job.report_while(gauges, move || node.runs_jobs_of(Plane::Control));
         let hidden = usage.holders.iter().filter_map(|held| Some((held, held.holder.remedy()?)));
         let largest = hidden
             .max_by_key(|(held, _)| held.bytes)
@@ -224,4 +209,15 @@ impl Space {
         });
         Ok(())
     }
+}
+
+fn gauges(usage: &SpaceUsage) -> Gauges {
+    let mut gauges = Gauges::default();
+    for holder in Holder::ALL {
+        let held = usage.holders.iter().find(|held| held.holder == *holder);
+        let bytes = held.map_or(0, |held| held.bytes);
+        gauges.set("lakeport_space_bytes", &[("holder", holder.key())], bytes as f64);
+    }
+    gauges.set("lakeport_space_bytes", &[("holder", "other")], usage.other_bytes as f64);
+    gauges
 }

@@ -64,6 +64,14 @@ pub struct TokenSettings {
     /// not 0: it awaits activation until then, and its hash is that of the link's code
     #[prost(uint64, tag = "4")]
     pub link_expires_ms: u64,
+    /// Feature level 21, set by apply:
+    ///
+    /// not 0: its replacement awaits activation, and it expires so long after that at the latest
+    #[prost(uint64, tag = "730")]
+    pub pending_overlap_ms: u64,
+    /// when its link was used
+    #[prost(uint64, tag = "731")]
+    pub activated_ms: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LastUse {
@@ -968,6 +976,86 @@ pub struct ShareRow {
     /// feature level 21, filled in by apply: no table has a filter, mask or column list; false: not known
     #[prost(bool, tag = "700")]
     pub is_known_unrestricted: bool,
+    /// feature level 21
+    #[prost(message, optional, tag = "710")]
+    pub notice: ::core::option::Option<ShareNotice>,
+}
+/// The owner's text for the recipients of a share. Feature level 21.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ShareNotice {
+    #[prost(string, tag = "1")]
+    pub text: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub set_ms: u64,
+}
+/// The last known state of the table that has a name in a share. Feature level 21.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct TableStateRow {
+    #[prost(string, tag = "1")]
+    pub schema: ::prost::alloc::string::String,
+    /// "*" for the schema's source
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    /// the gravest first; none: it is open
+    #[prost(message, repeated, tag = "3")]
+    pub conditions: ::prost::alloc::vec::Vec<TableCondition>,
+    /// filled in by apply: when it entered the state of the first condition
+    #[prost(uint64, tag = "4")]
+    pub since_ms: u64,
+    /// filled in by apply; in a command, that of the row which it replaces, or 0
+    #[prost(uint64, tag = "5")]
+    pub revision: u64,
+    /// dotted names, as recipients last got them; none: not known
+    #[prost(string, repeated, tag = "6")]
+    pub columns: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// of the shared table that had those columns
+    #[prost(bytes = "bytes", tag = "7")]
+    pub table_id: ::prost::bytes::Bytes,
+    /// the oldest first
+    #[prost(message, repeated, tag = "8")]
+    pub changes: ::prost::alloc::vec::Vec<ColumnChange>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TableCondition {
+    /// closed, withheld, stale or changed
+    #[prost(string, tag = "1")]
+    pub state: ::prost::alloc::string::String,
+    /// an open list
+    #[prost(string, tag = "2")]
+    pub cause: ::prost::alloc::string::String,
+    /// for the owner only
+    #[prost(string, tag = "3")]
+    pub message: ::prost::alloc::string::String,
+    /// if it concerns only some
+    #[prost(uint64, tag = "4")]
+    pub n_recipients: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ColumnChange {
+    /// filled in by apply where it is 0
+    #[prost(uint64, tag = "1")]
+    pub seen_ms: u64,
+    #[prost(string, repeated, tag = "2")]
+    pub added: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// the source no longer has them
+    #[prost(string, repeated, tag = "3")]
+    pub removed: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// for the owner only: the source may still have them
+    #[prost(string, repeated, tag = "4")]
+    pub withheld: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// further names that did not fit
+    #[prost(uint64, tag = "5")]
+    pub n_omitted: u64,
+}
+/// A row whose `revision` is not the stored one is skipped.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RecordTableStates {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub share_id: ::prost::bytes::Bytes,
+    #[prost(message, repeated, tag = "2")]
+    pub rows: ::prost::alloc::vec::Vec<TableStateRow>,
+    #[prost(message, repeated, tag = "3")]
+    pub forget: ::prost::alloc::vec::Vec<TableName>,
 }
 /// Restrictions that the proposer adds to the options of every table and source of a share. Feature level 15.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1795,7 +1883,7 @@ pub struct Command {
     pub version: u32,
     #[prost(
         oneof = "command::Kind",
-        tags = "10, 11, 12, 13, 540, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 530, 27, 28, 29, 39, 30, 31, 32, 33, 34, 35, 160, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 60, 61, 62, 63, 64, 65, 280, 70, 71, 72, 73, 74, 75, 76, 77, 78, 85, 86, 87, 88, 89, 100, 101, 102, 103, 104, 105, 106, 140, 150, 260, 450, 400, 300, 470, 471, 700, 701"
+        tags = "10, 11, 12, 13, 540, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 530, 27, 28, 29, 39, 30, 31, 32, 33, 34, 35, 160, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 60, 61, 62, 63, 64, 65, 280, 70, 71, 72, 73, 74, 75, 76, 77, 78, 85, 86, 87, 88, 89, 100, 101, 102, 103, 104, 105, 106, 140, 150, 260, 450, 400, 300, 470, 471, 710, 700, 701"
     )]
     pub kind: ::core::option::Option<command::Kind>,
 }
@@ -1981,6 +2069,9 @@ pub mod command {
         /// feature level 16
         #[prost(message, tag = "471")]
         PutErasure(super::PutErasure),
+        /// feature level 21
+        #[prost(message, tag = "710")]
+        RecordTableStates(super::RecordTableStates),
         /// feature level 21
         #[prost(message, tag = "700")]
         PutVerdict(super::VerdictRow),
@@ -2612,6 +2703,9 @@ pub struct CreateShare {
     /// feature level 20
     #[prost(bool, tag = "620")]
     pub prunes_before_copy: bool,
+    /// feature level 21
+    #[prost(string, tag = "710")]
+    pub notice: ::prost::alloc::string::String,
 }
 /// Removals first, then additions, then alterations: all or none.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -2687,6 +2781,9 @@ pub struct UpdateShare {
     /// feature level 20
     #[prost(bool, optional, tag = "620")]
     pub prunes_before_copy: ::core::option::Option<bool>,
+    /// feature level 21; empty: it is removed
+    #[prost(string, optional, tag = "710")]
+    pub notice: ::core::option::Option<::prost::alloc::string::String>,
 }
 /// Publishes these versions of a share's Delta tables, and the latest ones of all its Iceberg tables.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -2781,9 +2878,12 @@ pub struct IssueToken {
     /// UUID of a token of the same recipient; empty: none
     #[prost(bytes = "bytes", tag = "4")]
     pub replaces: ::prost::bytes::Bytes,
-    /// that one expires so long after this command at the latest
+    /// that one expires so long after this command at the latest; from feature level 21, after a link's use
     #[prost(uint64, tag = "5")]
     pub overlap_ms: u64,
+    /// feature level 21: UUID of the unused token that replaced that one before; it is removed
+    #[prost(bytes = "bytes", tag = "730")]
+    pub supersedes: ::prost::bytes::Bytes,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct CreateWarehouse {
@@ -3521,6 +3621,14 @@ pub struct ReaderRow {
     /// feature level 20: of the timeline that its streams know
     #[prost(uint64, optional, tag = "25")]
     pub followed_epoch: ::core::option::Option<u64>,
+    /// Feature level 21:
+    ///
+    /// the last version of its latest request for changes
+    #[prost(uint64, optional, tag = "740")]
+    pub last_listed: ::core::option::Option<u64>,
+    /// that request was for the change data feed
+    #[prost(bool, tag = "741")]
+    pub follows_feed: bool,
 }
 /// For a recipient's unknown clients, which got lists without slots below feature level 20.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -3603,7 +3711,7 @@ pub struct DayLease {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct HistoryCommand {
-    #[prost(oneof = "history_command::Kind", tags = "1, 2, 3, 4, 50")]
+    #[prost(oneof = "history_command::Kind", tags = "1, 2, 3, 4, 50, 740")]
     pub kind: ::core::option::Option<history_command::Kind>,
 }
 /// Nested message and enum types in `HistoryCommand`.
@@ -3622,6 +3730,9 @@ pub mod history_command {
         /// feature level 16
         #[prost(message, tag = "50")]
         Resume(super::ResumeSharing),
+        /// feature level 21
+        #[prost(message, tag = "740")]
+        Erased(super::PutErasedChanges),
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -3678,6 +3789,56 @@ pub struct ForgetHistory {
     pub keys: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
     #[prost(uint64, tag = "2")]
     pub before_ms: u64,
+}
+/// What the erased files of a table's changes held for one filter. Feature level 21.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ErasedChanges {
+    /// filled in by apply
+    #[prost(uint64, tag = "1")]
+    pub updated_ms: u64,
+    /// keyed hashes; it holds for every filter that has all of them
+    #[prost(fixed64, repeated, tag = "2")]
+    pub conditions: ::prost::alloc::vec::Vec<u64>,
+    /// these removed and added the same passing rows
+    #[prost(uint64, repeated, tag = "3")]
+    pub unchanged_versions: ::prost::alloc::vec::Vec<u64>,
+    /// those of them whose files can no longer be listed
+    #[prost(uint64, repeated, tag = "4")]
+    pub skipped_versions: ::prost::alloc::vec::Vec<u64>,
+    /// the keys of files that had no passing row
+    #[prost(fixed64, repeated, tag = "5")]
+    pub without_rows: ::prost::alloc::vec::Vec<u64>,
+    #[prost(message, repeated, tag = "6")]
+    pub substitutes: ::prost::alloc::vec::Vec<Substitute>,
+    /// JSON: the live data files that substitutes name
+    #[prost(string, repeated, tag = "7")]
+    pub files: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// The rows of a live file that have the same passing rows as an erased one.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Substitute {
+    #[prost(fixed64, tag = "1")]
+    pub key: u64,
+    /// a position in ErasedChanges.files
+    #[prost(uint32, tag = "2")]
+    pub file: u32,
+    /// the start and the end of each range of rows
+    #[prost(uint64, repeated, tag = "3")]
+    pub bounds: ::prost::alloc::vec::Vec<u64>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PutErasedChanges {
+    #[prost(message, repeated, tag = "1")]
+    pub edits: ::prost::alloc::vec::Vec<ErasedChangesEdit>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ErasedChangesEdit {
+    /// 16 bytes for the table's location, and 16 for the filter
+    #[prost(bytes = "bytes", tag = "1")]
+    pub id: ::prost::bytes::Bytes,
+    /// absent: it is deleted
+    #[prost(message, optional, tag = "2")]
+    pub row: ::core::option::Option<ErasedChanges>,
 }
 /// A row of the catalog as it was until a command changed it. Feature level 16.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

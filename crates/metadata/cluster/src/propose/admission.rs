@@ -162,6 +162,8 @@ pub(crate) fn control_command_grows(command: &Kind) -> bool {
         | Kind::PutErasure(_)
         // There are few, and they spare the nodes work.
         | Kind::PutVerdict(_)
+        // An outage is reported when the drives are full too.
+        | Kind::RecordTableStates(_)
         | Kind::RemoveShare(_)
         | Kind::RemoveRecipient(_)
         | Kind::RevokeShare(_)

@@ -44,7 +44,10 @@ pub(crate) const READER: u8 = 0x58;
 pub(crate) const SHARED_ENTRY: u8 = 0x59;
 pub(crate) const WITHHELD_TABLE: u8 = 0x5a;
 pub(crate) const FORMER_BUCKET_ACCESS: u8 = 0x5b;
+pub(crate) const TABLE_STATE: u8 = 0x5c;
+pub(crate) const TABLE_CONDITION: u8 = 0x5d;
 pub(crate) const FORMER_TABLE: u8 = 0x5e;
+pub(crate) const ERASED_CHANGES: u8 = 0x5f;
 pub(crate) const RECIPIENT: u8 = 0x60;
 pub(crate) const RECIPIENT_NAME: u8 = 0x61;
 pub(crate) const GRANT: u8 = 0x62;
@@ -122,6 +125,16 @@ pub(crate) fn publications(table_id: &[u8], epoch: u64) -> Vec<u8> {
 /// It has the table's name, since a stream does not notice that a table was removed and added again.
 pub(crate) fn reader(recipient: Uuid, share: Uuid, schema: &str, name: &str) -> Vec<u8> {
     join(READER, &[recipient.as_bytes(), &table(share, schema, name)])
+}
+
+/// The TABLE_STATE or TABLE_CONDITION row of a name in a share.
+pub(crate) fn table_state(tag: u8, share: Uuid, schema: &str, name: &str) -> Vec<u8> {
+    join(tag, &[&table(share, schema, name)[1..]])
+}
+
+/// `id` is that of a record of erased changes, or its beginning.
+pub(crate) fn erased_changes(id: &[u8]) -> Vec<u8> {
+    join(ERASED_CHANGES, &[id])
 }
 
 /// From the key of a shared table: the row of the table that last had its name.

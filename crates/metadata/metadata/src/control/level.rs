@@ -17,10 +17,16 @@ pub const NEVER_REWRITE: u32 = 21;
 pub const DELETED_CHECKSUMS: u32 = 21;
 /// The control state records the files that have ended a worker process.
 pub const VERDICTS: u32 = 21;
+/// An erasure records what the erased files held for each filter, and readers' positions are recorded.
+pub const ERASED_CHANGES: u32 = 21;
 /// Warehouses hold Delta tables.
 pub const DELTA_ENTRIES: u32 = 21;
 /// Users and groups hold grants on tables and namespaces.
 pub const TABLE_GRANTS: u32 = 21;
+/// The control state records the states of shared tables, and shares have notices.
+pub const TABLE_STATES: u32 = 21;
+/// A rotation's overlap begins when its link is used, and rotations and activations can be repeated.
+pub const REPEATABLE_ROTATION: u32 = 21;
 
 /// Shares refer to catalog tables by UUID instead of by name.
 pub(super) const SHARED_BY_UUID: u32 = 4;

@@ -95,6 +95,10 @@ pub const VOLUMES_PER_SHARE_MAX: u32 = 1_000;
 pub const TABLE_OPTIONS_BYTES_MAX: usize = 128 * 1024;
 /// Encoded bytes of a schema's source, with its exclusions and skipped tables.
 pub const SCHEMA_SOURCE_BYTES_MAX: usize = 256 * 1024;
+/// Bytes of a share's notice. Every request of a recipient decodes it.
+pub const NOTICE_BYTES_MAX: usize = 4 * 1024;
+/// Encoded bytes of a table's recorded state, with its columns and their changes.
+pub const TABLE_STATE_BYTES_MAX: usize = 384 * 1024;
 /// Shared tables and volumes of the whole cluster.
 pub const SHARED_TABLES_MAX: u64 = 2_000_000;
 /// Recipients, those made for one token of one share included.

@@ -47,8 +47,9 @@ pub use ldap::{
     LDAP_CONFIG, check_holder_name, ldap_dn, ldap_name, ldap_name_of_namesake, normalize_dn,
 };
 pub use level::{
-    DELETED_CHECKSUMS, DELTA_ENTRIES, FEATURE_LEVEL, NEVER_REWRITE, OLDEST_FEATURE_LEVEL,
-    STABLE_COPY_IDS, TABLE_GRANTS, UNDROP_FROM_WINDOW, VERDICTS,
+    DELETED_CHECKSUMS, DELTA_ENTRIES, ERASED_CHANGES, FEATURE_LEVEL, NEVER_REWRITE,
+    OLDEST_FEATURE_LEVEL, REPEATABLE_ROTATION, STABLE_COPY_IDS, TABLE_GRANTS, TABLE_STATES,
+    UNDROP_FROM_WINDOW, VERDICTS,
 };
 pub use machine::{ControlMachine, fork_history};
 pub use model::GIVEN_UP_AUTOMATICALLY;
@@ -60,6 +61,7 @@ pub use model::{
     SharedTableRef, SigningKey, TableSource, Token, TokenKind, User, Volume, WithheldTable,
     properties_row,
 };
+pub use model::{SharedState, TableStateRow};
 pub use names::{
     NameProblem, check_access_key_id, check_catalog_name, check_identity_name, check_setting_key,
     check_share_name, check_shared_name, fold_name, signing_key_id, signing_key_number,

@@ -45,6 +45,7 @@ mod site;
 mod staged_tables;
 mod table_grants;
 mod table_locations;
+mod table_states;
 mod table_versions;
 mod timelines;
 mod tokens;

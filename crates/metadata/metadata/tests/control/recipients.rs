@@ -5,11 +5,12 @@ use crate::lake::raise_level_to;
 use crate::levels::{RECIPIENT_SETTINGS, SHARE_HISTORY};
 use crate::world::{T0, World, create_share, create_token, hash, id, uuid};
 use bytes::Bytes;
+use lakeport_metadata::control::{REPEATABLE_ROTATION, Token};
 use lakeport_proto::control::command::Kind;
 use lakeport_proto::control::{
     ActivateToken, CreateToken, Federation, IssueToken, LastUse, PutRecipient, RateLimits, Reason,
-    RecipientSettings, RecordTokenUses, RemoveRecipient, TokenKind, TokenSettings, TokenUse,
-    UpdateToken,
+    RecipientSettings, RecordTokenUses, RemoveRecipient, RemoveToken, TokenKind, TokenSettings,
+    TokenUse, UpdateToken,
 };
 use lakeport_types::TimestampMs;
 
@@ -146,6 +147,74 @@ fn rotation_never_extends_a_token_or_reaches_the_limit() {
     let tokens = world.view().tokens_of_recipient(uuid(ACME)).unwrap();
     assert_eq!(tokens.len(), 32);
     assert!(tokens.iter().any(|token| token.id == uuid(101)));
+}
+
+/// A recipient with the token 100, which expires at `T0 + 50`.
+fn with_token() -> World {
+    let mut world = with_recipient();
+    for command in raise_level_to(REPEATABLE_ROTATION) {
+        world.done(command);
+    }
+    let mut first = issue(100, ACME, TokenSettings::default());
+    first.token.as_mut().unwrap().expires_ms = T0 + 50;
+    world.done(Kind::IssueToken(first));
+    world
+}
+
+fn old_token(world: &World) -> Token {
+    world.view().token(uuid(100)).unwrap().unwrap()
+}
+
+fn rotate_by_link(new: u128, overlap_ms: u64) -> Kind {
+    let settings = TokenSettings { link_expires_ms: T0 + 100, ..TokenSettings::default() };
+    Kind::IssueToken(IssueToken { replaces: id(100), overlap_ms, ..issue(new, ACME, settings) })
+}
+
+fn superseding(unused: u128, mut rotation: Kind) -> Kind {
+    if let Kind::IssueToken(command) = &mut rotation {
+        command.supersedes = id(unused);
+    }
+    rotation
+}
+
+#[test]
+fn the_overlap_begins_with_the_use_of_the_link() {
+    for (overlap_ms, end_before_use, end) in [(5, 50, 25), (500, 50, 50), (0, 0, 0)] {
+        let mut world = with_token();
+        world.done(rotate_by_link(101, overlap_ms));
+        assert_eq!(old_token(&world).expires, Some(TimestampMs(T0 + end_before_use)));
+        world.stamp_ms += 20;
+        world.done(activate(101, 90));
+        world.stamp_ms += 1;
+        world.done(activate(101, 90));
+        assert_eq!(old_token(&world).expires, Some(TimestampMs(T0 + end)));
+        assert!(old_token(&world).is_replaced());
+    }
+}
+
+#[test]
+fn removing_an_unused_link_cancels_its_rotation() {
+    let mut world = with_token();
+    let before = old_token(&world);
+    world.done(rotate_by_link(101, 5));
+    world.done(Kind::RemoveToken(RemoveToken { token_id: id(101) }));
+    assert_eq!(Token { revision: before.revision, ..old_token(&world) }, before);
+}
+
+#[test]
+fn a_repeat_replaces_only_an_unused_token_and_keeps_the_overlap() {
+    let mut world = with_token();
+    world.done(rotate_by_link(101, 5));
+    world.done(superseding(101, rotate(100, 102, 10)));
+    world.stamp_ms += 3;
+    world.refused(rotate(100, 103, 10), Reason::WrongState);
+    world.refused(superseding(101, rotate(100, 103, 10)), Reason::WrongState);
+    world.done(superseding(102, rotate(100, 103, 10)));
+    assert_eq!(world.view().tokens_of_recipient(uuid(ACME)).unwrap().len(), 2);
+    assert_eq!(old_token(&world).expires, Some(TimestampMs(T0 + 10)));
+    assert!(old_token(&world).is_replaced());
+    world.done(used(103, T0));
+    world.refused(superseding(103, rotate(100, 104, 10)), Reason::WrongState);
 }
 
 #[test]

@@ -3,16 +3,20 @@
 //! A segment has one object, which is replaced while the segment grows. So the archive has as few objects as the
 //! journals have files. It is written through the engine, below the gateway, and so causes no records.
 //!
-//! **Invariant:** a copy is deleted only after a longer one was written, or after its expiry was recorded.
+//! **Invariant:** a copy is deleted only after a longer one was written, or after its usage was counted and its expiry
+//! recorded.
 
+mod counting;
 mod retention;
 mod store;
 
 pub(crate) use retention::longest;
-pub(crate) use store::{Entry, Manifest, Store};
+pub(crate) use store::{Document, Entry, Manifest, Store, internal};
 
 use crate::audit::Audit;
 use crate::journal::{Cause, Gap, Segment, Stream, node_of};
+use crate::usage::Ledger;
+use counting::{Progress, held};
 use futures::future::BoxFuture;
 use lakeport_jobs::{Failure, Job, Round};
 use lakeport_metadata::control::{ClusterMap, ControlView, Node};
@@ -25,6 +29,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::OnceLock;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
+use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, timeout};
 
 const TICK: Duration = Duration::from_secs(1);
@@ -46,6 +51,9 @@ pub(crate) struct Archive {
     own: Mutex<Option<Own>>,
     /// When it first saw that a node had left.
     left_ms: Mutex<BTreeMap<u64, u64>>,
+    /// Usage reports that wait for the next upload, and their signal to the job.
+    waiters: Mutex<Vec<oneshot::Sender<()>>>,
+    wanted: Notify,
 }
 
 #[derive(Clone, Default)]
@@ -56,11 +64,26 @@ struct Own {
     adopted: BTreeSet<(Stream, u64)>,
     /// A write failed, and may have taken effect.
     is_stale: bool,
+    usage: Progress,
+}
+
+impl Own {
+    /// The number of records of each segment that the archive has.
+    fn archived(&self) -> BTreeMap<(Stream, u64), u64> {
+        let mut archived: BTreeMap<_, _> =
+            self.adopted.iter().map(|key| (*key, u64::MAX)).collect();
+        for entry in &self.entries {
+            let n_records = archived.entry((entry.stream, entry.id)).or_default();
+            *n_records = entry.extent.n_records.max(*n_records);
+        }
+        archived
+    }
 }
 
 #[derive(Default)]
 struct Schedule {
-    upload_at: Option<Instant>,
+    /// Since when records have waited for an upload.
+    waiting_since: Option<Instant>,
     /// When the last sweep was, and how many nodes had left.
     swept: Option<(Instant, usize)>,
     /// Whether this process has seen a restore, and whether it has looked for lost copies since.
@@ -168,7 +191,10 @@ impl Audit {
                 Err(Failure(error.to_string()))
             })
             .await;
-            job.pause(pause).await;
+            tokio::select! {
+                () = job.pause(pause) => {}
+                () = self.0.archive.wanted.notified() => {}
+            }
         }
     }
 
@@ -193,6 +219,7 @@ impl Audit {
 
     async fn archive_round(&self, schedule: &mut Schedule) -> Result<(), Error> {
         let archive = &self.0.archive;
+        let waiters = std::mem::take(&mut *archive.waiters.lock());
         let view = self.view(TICK).await;
         schedule.is_restored |= view.as_ref().is_some_and(ControlView::is_restore_pending);
         let map = view.and_then(|view| view.map().ok()?);
@@ -218,43 +245,55 @@ impl Audit {
         let n_records: u64 = unarchived.iter().map(|(_, n_records)| n_records).sum();
         metrics::gauge!("lakeport_audit_unarchived_records").set(n_records as f64);
         let state = self.0.journal.state();
+        let kept = own.usage.gaps.as_deref().unwrap_or_default();
         let has_new_gap = own.manifest.complete_ms > 0
-            && state.gaps.iter().any(|g| !own.manifest.gaps.contains(g));
+            && (state.gaps.iter().any(|gap| !own.manifest.gaps.contains(gap))
+                || state.usage_gaps().iter().any(|gap| !kept.contains(gap)));
+        if schedule.is_restored && !schedule.has_checked {
+            self.drop_lost(&map).await?;
+            schedule.has_checked = true;
+            archive.update(|own| own.is_stale = true);
+            return Ok(());
+        }
         if n_records > 0 || has_new_gap {
             // A node that is drained stops as soon as it is removed.
             let me = map.nodes.get(&self.0.node);
             let is_leaving = me.is_some_and(|node| node.leaving_since.is_some());
-            let due = *schedule.upload_at.get_or_insert(Instant::now() + DELAY);
-            if is_leaving || Instant::now() >= due {
+            let waited = schedule.waiting_since.get_or_insert_with(Instant::now).elapsed();
+            if is_leaving || !waiters.is_empty() || self.is_upload_due(&unarchived, waited) {
                 let store = Store::create(engine).await?;
+                match self.keep_own_gaps(&store).await {
+                    // Counting replaces what is lost.
+                    Err(Error::Corrupt { .. }) => {}
+                    kept => kept?,
+                }
                 if self.upload(&store, &map, &own).await? {
-                    schedule.upload_at = None;
+                    schedule.waiting_since = None;
                 }
             }
         }
-        if schedule.is_restored && !schedule.has_checked {
-            self.drop_lost(&map).await?;
-            schedule.has_checked = true;
-        }
+        drop(waiters);
+        let counted = self.count_own().await;
         self.trim_own().await?;
+        counted?;
         self.sweep(&map, schedule).await
+    }
+
+    /// Records wait for [`DELAY`], unless the journal's limits are so low that they would expire first.
+    fn is_upload_due(&self, unarchived: &[(Segment, u64)], waited: Duration) -> bool {
+        let limits = self.limits();
+        let requests = unarchived.iter().filter(|(s, _)| s.stream == Stream::Requests);
+        let bytes: u64 = requests.map(|(segment, _)| segment.bytes).sum();
+        waited >= DELAY.min(limits.retention / 8)
+            || bytes >= Stream::Requests.budget(limits.max_bytes) / 8
     }
 
     /// The segments with records that the archive lacks, and how many; newest first.
     fn unarchived(&self, own: &Own) -> Vec<(Segment, u64)> {
-        let mut archived: BTreeMap<(Stream, u64), u64> = BTreeMap::new();
-        for entry in &own.entries {
-            let n_records = archived.entry((entry.stream, entry.id)).or_default();
-            *n_records = entry.extent.n_records.max(*n_records);
-        }
+        let archived = own.archived();
         let lacking = |segment: &Segment| {
-            let key = (segment.stream, segment.id);
-            let n_archived = archived.get(&key).copied().unwrap_or(0);
-            if own.adopted.contains(&key) {
-                0
-            } else {
-                segment.extent.n_records.saturating_sub(n_archived)
-            }
+            let n_archived = archived.get(&(segment.stream, segment.id)).copied().unwrap_or(0);
+            segment.extent.n_records.saturating_sub(n_archived)
         };
         let mut segments = self.0.journal.segments(|segment| lacking(segment) > 0);
         segments.sort_by_key(|segment| Reverse(segment.extent.max_ms));
@@ -342,7 +381,7 @@ impl Audit {
             let mut lost = Vec::new();
             let mut gap = None::<Gap>;
             for entry in store.entries(node.0).await? {
-                if !store.is_lost(&entry).await {
+                if !store.is_lost(entry.key()).await {
                     continue;
                 }
                 let is_same =
@@ -365,6 +404,18 @@ impl Audit {
                 store.delete(&entry).await?;
                 self.0.archive.update(|own| own.entries.retain(|other| *other != entry));
             }
+            let manifest = store.manifest(node.0).await?;
+            let mut expired_ms = manifest.expired_ms[Stream::Requests as usize];
+            if node == me {
+                expired_ms = expired_ms.max(self.0.journal.state().expired_ms(Stream::Requests));
+            }
+            let ledger = Ledger { store: &store, node: node.0 };
+            ledger.drop_lost(expired_ms).await?;
+            // Requests that have both arrived and expired since the backup can't be counted again.
+            if expired_ms > manifest.complete_ms {
+                let gap = Gap::new(Cause::NoJournal, manifest.complete_ms, expired_ms);
+                ledger.keep_gaps(&[gap], expired_ms).await?;
+            }
         }
         Ok(())
     }
@@ -376,13 +427,14 @@ impl Audit {
             return Ok(());
         };
         let segments = journal.segments(|_| true);
-        let in_journal = segments.iter().map(|s| (s.stream, s.id)).collect();
+        let mut needed = held(&own.entries, &own.usage.counted);
+        needed.extend(segments.iter().map(|s| (s.stream, s.id)));
         let state = journal.state();
         for stream in Stream::ALL {
             let expired_ms = &mut own.manifest.expired_ms[stream as usize];
             *expired_ms = state.expired_ms(stream).max(*expired_ms);
         }
-        let (shorter, expired) = self.obsolete(own.entries, &in_journal, &mut own.manifest);
+        let (shorter, expired) = self.obsolete(own.entries, &needed, &mut own.manifest);
         if shorter.is_empty() && expired.is_empty() {
             return Ok(());
         }
@@ -407,13 +459,13 @@ impl Audit {
     fn obsolete(
         &self,
         entries: Vec<Entry>,
-        in_journal: &BTreeSet<(Stream, u64)>,
+        needed: &BTreeSet<(Stream, u64)>,
         manifest: &mut Manifest,
     ) -> (Vec<Entry>, Vec<Entry>) {
         let (entries, shorter) = longest(entries);
         let limits = self.limits();
         let now_ms = self.cluster_time_ms().unwrap_or(0);
-        let expired = retention::expired(&entries, in_journal, manifest.expired_ms, limits, now_ms);
+        let expired = retention::expired(&entries, needed, manifest.expired_ms, limits, now_ms);
         for entry in &expired {
             let newest_ms = &mut manifest.expired_ms[entry.stream as usize];
             *newest_ms = entry.extent.max_ms.max(*newest_ms);
@@ -421,7 +473,7 @@ impl Audit {
         (shorter, expired)
     }
 
-    /// The first node that is up records when others have left, and expires their records.
+    /// The first node that is up records when others have left, and counts and expires their records.
     async fn sweep(&self, map: &ClusterMap, schedule: &mut Schedule) -> Result<(), Error> {
         let left = self.0.archive.left_ms.lock().clone();
         let first = first_up(map);
@@ -434,12 +486,16 @@ impl Audit {
         };
         let store = Store::create(engine).await?;
         let n_left = left.len();
+        let mut is_counted = true;
         for (node, left_ms) in left {
             let stored = store.manifest(node).await?;
             let mut manifest = stored.clone();
             manifest.left_ms.get_or_insert(left_ms);
             let entries = store.entries(node).await?;
-            let (shorter, expired) = self.obsolete(entries, &BTreeSet::new(), &mut manifest);
+            let ledger = Ledger { store: &store, node };
+            let needed = self.count_for(&ledger, &manifest, &entries).await?;
+            is_counted &= needed.is_empty();
+            let (shorter, expired) = self.obsolete(entries, &needed, &mut manifest);
             if manifest != stored {
                 store.put_manifest(node, &manifest).await?;
             }
@@ -447,7 +503,7 @@ impl Audit {
                 store.delete(&entry).await?;
             }
         }
-        schedule.swept = Some((Instant::now(), n_left));
+        schedule.swept = is_counted.then(|| (Instant::now(), n_left));
         Ok(())
     }
 }

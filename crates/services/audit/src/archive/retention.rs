@@ -16,10 +16,10 @@ pub(crate) fn longest(mut entries: Vec<Entry>) -> (Vec<Entry>, Vec<Entry>) {
 }
 
 /// The copies of one node's segments that are beyond the limits, or that its journal has expired. A segment that is
-/// still in the journal keeps its copy. `now_ms` is 0 while the cluster time is paused.
+/// `needed`, by the journal or for counting, keeps its copy. `now_ms` is 0 while the cluster time is paused.
 pub(super) fn expired(
     entries: &[Entry],
-    in_journal: &BTreeSet<(Stream, u64)>,
+    needed: &BTreeSet<(Stream, u64)>,
     expired_ms: [u64; 3],
     limits: Limits,
     now_ms: u64,
@@ -37,7 +37,7 @@ pub(super) fn expired(
             let is_due = max_ms <= expired_ms[stream as usize]
                 || max_ms.max(newest_ms) < oldest_ms
                 || bytes > stream.budget(limits.max_bytes);
-            if is_due && !in_journal.contains(&(stream, entry.id)) {
+            if is_due && !needed.contains(&(stream, entry.id)) {
                 bytes -= entry.bytes;
                 expired.push(*entry);
             }

@@ -6,7 +6,9 @@ use lakeport_object::{
     BucketHandle, CreateBucket, DeleteItem, DeleteRequest, Engine, Error, GetRequest, ListObjects,
     PutRequest, Versioning, body_of,
 };
+use lakeport_proto::index::Precondition;
 use lakeport_types::{BucketName, ErrorClass, HasClass, ObjectKey};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 const OWNER: &str = "lakeport";
@@ -60,12 +62,26 @@ pub(crate) struct Manifest {
     pub(crate) left_ms: Option<u64>,
 }
 
+/// An object of compressed JSON, as it was read.
+pub(crate) struct Document<T> {
+    key: String,
+    /// `None` if there was no such object.
+    etag: Option<String>,
+    pub(crate) content: T,
+}
+
+impl<T> Document<T> {
+    pub(crate) fn exists(&self) -> bool {
+        self.etag.is_some()
+    }
+}
+
 pub(crate) struct Store {
     engine: Engine,
     bucket: BucketHandle,
 }
 
-fn internal(error: impl std::fmt::Display) -> Error {
+pub(crate) fn internal(error: impl std::fmt::Display) -> Error {
     Error::Internal { what: error.to_string() }
 }
 
@@ -106,7 +122,7 @@ impl Store {
     }
 
     /// Keys and sizes.
-    pub(super) async fn objects(&self, prefix: String) -> Result<Vec<(String, u64)>, Error> {
+    pub(crate) async fn objects(&self, prefix: String) -> Result<Vec<(String, u64)>, Error> {
         let mut request = ListObjects::new(&self.bucket, prefix, PAGE);
         let mut objects = Vec::new();
         loop {
@@ -127,27 +143,79 @@ impl Store {
     }
 
     async fn get(&self, key: String) -> Result<Vec<u8>, Error> {
+        Ok(self.get_with_etag(key).await?.0)
+    }
+
+    async fn get_with_etag(&self, key: String) -> Result<(Vec<u8>, String), Error> {
         let request = GetRequest::new(&self.bucket, ObjectKey::new(key).map_err(internal)?);
-        let body = self.engine.get(&request).await?.body;
-        let pieces: Vec<bytes::Bytes> = body.try_collect().await?;
-        Ok(pieces.concat())
+        let object = self.engine.get(&request).await?;
+        let etag = object.info.etag.clone();
+        let pieces: Vec<bytes::Bytes> = object.body.try_collect().await?;
+        Ok((pieces.concat(), etag))
     }
 
     async fn put(&self, key: String, content: Vec<u8>) -> Result<u64, Error> {
+        self.put_if(key, content, Precondition::default()).await
+    }
+
+    async fn put_if(
+        &self,
+        key: String,
+        content: Vec<u8>,
+        precondition: Precondition,
+    ) -> Result<u64, Error> {
         let key = ObjectKey::new(key).map_err(internal)?;
         let size = content.len() as u64;
-        let request = PutRequest::new(&self.bucket, key, OWNER, Some(size));
+        let mut request = PutRequest::new(&self.bucket, key, OWNER, Some(size));
+        request.precondition = precondition;
         self.engine.put(request, body_of(content)).await?;
         Ok(size)
+    }
+
+    /// Reads a document. One that does not exist has the default content.
+    pub(crate) async fn document<T>(&self, key: String) -> Result<Document<T>, Error>
+    where
+        T: DeserializeOwned + Default + Send + 'static,
+    {
+        let Some((packed, etag)) = if_found(self.get_with_etag(key.clone()).await)? else {
+            return Ok(Document { key, etag: None, content: T::default() });
+        };
+        let decode = move || -> std::io::Result<T> {
+            Ok(serde_json::from_slice(&zstd::decode_all(&packed[..])?)?)
+        };
+        let content = tokio::task::spawn_blocking(decode).await;
+        Ok(Document {
+            key,
+            etag: Some(etag),
+            content: content.map_err(internal)?.map_err(internal)?,
+        })
+    }
+
+    /// Writes a document, unless another node has written it since it was read.
+    pub(crate) async fn replace<T>(&self, document: Document<T>) -> Result<(), Error>
+    where
+        T: Serialize + Send + 'static,
+    {
+        let Document { key, etag, content } = document;
+        let encode =
+            move || -> std::io::Result<Vec<u8>> { compress(&serde_json::to_vec(&content)?) };
+        let packed = tokio::task::spawn_blocking(encode).await;
+        let packed = packed.map_err(internal)?.map_err(internal)?;
+        let precondition = Precondition {
+            if_none_match_any: etag.is_none(),
+            if_match: Vec::from_iter(etag),
+            ..Precondition::default()
+        };
+        self.put_if(key, packed, precondition).await.map(drop)
     }
 
     pub(super) async fn has(&self, entry: &Entry) -> Result<bool, Error> {
         Ok(!self.objects(entry.key()).await?.is_empty())
     }
 
-    /// Whether a copy's shards are gone for certain.
-    pub(super) async fn is_lost(&self, entry: &Entry) -> bool {
-        matches!(self.get(entry.key()).await, Err(Error::Corrupt { .. }))
+    /// Whether an object's shards are gone for certain.
+    pub(crate) async fn is_lost(&self, key: String) -> bool {
+        matches!(self.get(key).await, Err(Error::Corrupt { .. }))
     }
 
     pub(crate) async fn read(&self, entry: &Entry) -> Result<Vec<u8>, Error> {
@@ -165,9 +233,13 @@ impl Store {
     }
 
     pub(super) async fn delete(&self, entry: &Entry) -> Result<(), Error> {
+        self.delete_key(entry.key()).await
+    }
+
+    pub(crate) async fn delete_key(&self, key: String) -> Result<(), Error> {
         let request = DeleteRequest {
             bucket: &self.bucket,
-            item: DeleteItem::new(ObjectKey::new(entry.key()).map_err(internal)?, None),
+            item: DeleteItem::new(ObjectKey::new(key).map_err(internal)?, None),
             owner: OWNER.to_owned(),
             retry: None,
         };

@@ -19,7 +19,7 @@ mod tests;
 pub(crate) use drives::{Drives, check_room};
 pub use offline::{JournalChanges, read_changes};
 pub(crate) use segment::{Extent, Head, Segment, Stream, compress, decompress, lines, node_of};
-pub(crate) use state::{Cause, Cursor, Gap, Sink, State};
+pub(crate) use state::{Cause, Cursor, Gap, Sink, State, shorten_gaps};
 
 use crate::Homes;
 use crate::times::millis;
@@ -198,8 +198,14 @@ impl Journal {
     }
 
     /// Compresses complete segments, and deletes those beyond the limits. Records that one of `sinks` has not received
-    /// count as dropped.
-    pub(crate) async fn trim(&self, limits: Limits, sinks: &[Sink], now_ms: u64) {
+    /// count as dropped. A segment that fails `is_archived` is deleted only for space, and leaves a gap in usage.
+    pub(crate) async fn trim(
+        &self,
+        limits: Limits,
+        sinks: &[Sink],
+        now_ms: u64,
+        is_archived: impl Fn(&Segment) -> bool,
+    ) {
         let plain: Vec<Segment> = {
             let inner = self.inner.lock();
             let complete = inner.segments.values().filter(|s| !s.is_sealed && !inner.is_active(s));
@@ -216,7 +222,7 @@ impl Journal {
                 (segment.bytes, segment.is_sealed) = (bytes, true);
             }
         }
-        let expired = self.inner.lock().expire(limits, sinks, now_ms);
+        let expired = self.inner.lock().expire(limits, sinks, now_ms, is_archived);
         if expired.is_empty() {
             return;
         }
@@ -404,7 +410,13 @@ impl Inner {
     }
 
     /// Takes the oldest segments out of the journal until it is within its limits.
-    fn expire(&mut self, limits: Limits, sinks: &[Sink], now_ms: u64) -> Vec<Segment> {
+    fn expire(
+        &mut self,
+        limits: Limits,
+        sinks: &[Sink],
+        now_ms: u64,
+        is_archived: impl Fn(&Segment) -> bool,
+    ) -> Vec<Segment> {
         let oldest_ms = now_ms.saturating_sub(millis(limits.retention));
         let mut expired = Vec::new();
         for stream in Stream::ALL {
@@ -414,7 +426,8 @@ impl Inner {
             let mut newest_ms = 0;
             for segment in segments.filter(|segment| !self.is_active(segment)) {
                 let max_ms = segment.extent.max_ms;
-                if bytes > stream.budget(limits.max_bytes) || max_ms.max(newest_ms) < oldest_ms {
+                let is_old = max_ms.max(newest_ms) < oldest_ms && is_archived(segment);
+                if is_old || bytes > stream.budget(limits.max_bytes) {
                     bytes -= segment.bytes;
                     expired.push(segment.clone());
                 }
@@ -427,6 +440,10 @@ impl Inner {
             self.segments.remove(&(segment.stream, segment.id));
             let newest = &mut self.state.expired_ms[segment.stream as usize];
             *newest = segment.extent.max_ms.max(*newest);
+            if !is_archived(segment) {
+                let extent = segment.extent;
+                self.state.add_gap(Gap::new(Cause::Uncounted, extent.min_ms, extent.max_ms));
+            }
             for sink in sinks {
                 let cursor = self.state.cursors.get(sink).copied().unwrap_or_default();
                 let n_records = cursor.remaining(segment);

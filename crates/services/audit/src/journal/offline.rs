@@ -105,7 +105,7 @@ impl Reader {
             }
             for gap in state.gaps.iter().filter(|gap| gap.to_ms >= self.since_ms) {
                 let what = match gap.cause {
-                    Cause::Dropped | Cause::NoJournal => "records",
+                    Cause::Dropped | Cause::NoJournal | Cause::Uncounted => "records",
                     Cause::Disabled => "changes of object retention",
                     Cause::Crashed => "its last changes of object retention before a crash",
                 };

@@ -69,6 +69,8 @@ pub(crate) enum Cause {
     Disabled,
     /// The node had run before its journal began.
     NoJournal,
+    /// They were deleted before their usage was counted. Only usage has such gaps.
+    Uncounted,
 }
 
 /// A period in which records are, or may be, missing.
@@ -97,6 +99,9 @@ pub(crate) struct State {
     pub(crate) cursors: BTreeMap<Sink, Cursor>,
     pub(crate) dropped: BTreeMap<Sink, u64>,
     pub(crate) gaps: Vec<Gap>,
+    /// Requests that were deleted for space before the archive had them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) uncounted: Vec<Gap>,
     /// For each stream, the time of the newest record that was deleted.
     pub(super) expired_ms: [u64; 3],
     /// When the node began to record users' reads; 0 if it always has. Absent in the state of an earlier release.
@@ -114,26 +119,25 @@ impl State {
             .increment(n_records);
     }
 
+    /// The periods in which usage is, or may be, missing.
+    pub(crate) fn usage_gaps(&self) -> Vec<Gap> {
+        self.gaps.iter().chain(&self.uncounted).copied().collect()
+    }
+
     pub(super) fn add_gap(&mut self, gap: Gap) {
-        let last = self.gaps.iter_mut().rfind(|last| last.cause == gap.cause);
+        // The previous release must be able to read `gaps`.
+        let gaps = if gap.cause == Cause::Uncounted { &mut self.uncounted } else { &mut self.gaps };
+        let last = gaps.iter_mut().rfind(|last| last.cause == gap.cause);
         match last {
             Some(last)
-                if gap.cause == Cause::Dropped
+                if matches!(gap.cause, Cause::Dropped | Cause::Uncounted)
                     && gap.from_ms <= last.to_ms.saturating_add(GAP_DISTANCE_MS) =>
             {
                 last.merge(gap);
             }
-            _ => self.gaps.push(gap),
+            _ => gaps.push(gap),
         }
-        if self.gaps.len() > GAPS_MAX {
-            let earlier =
-                |at: usize| self.gaps[..at].iter().position(|g| g.cause == self.gaps[at].cause);
-            let pair = (1..self.gaps.len()).find_map(|at| Some((earlier(at)?, at)));
-            if let Some((first, second)) = pair {
-                let gap = self.gaps.remove(second);
-                self.gaps[first].merge(gap);
-            }
-        }
+        shorten_gaps(gaps, GAPS_MAX);
     }
 
     /// If the journal was lost after the archive was complete up to a time, with these gaps, only the rest is missing.
@@ -157,6 +161,18 @@ impl State {
             (None, false) => self.add_gap(Gap::new(Cause::Disabled, now_ms, u64::MAX)),
             _ => {}
         }
+    }
+}
+
+/// Merges the two oldest gaps of one cause until at most `n_max` are left.
+pub(crate) fn shorten_gaps(gaps: &mut Vec<Gap>, n_max: usize) {
+    while gaps.len() > n_max {
+        let earlier = |at: usize| gaps[..at].iter().position(|gap| gap.cause == gaps[at].cause);
+        let Some((first, second)) = (1..gaps.len()).find_map(|at| Some((earlier(at)?, at))) else {
+            return;
+        };
+        let gap = gaps.remove(second);
+        gaps[first].merge(gap);
     }
 }
 

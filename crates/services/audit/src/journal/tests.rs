@@ -66,7 +66,7 @@ async fn a_cursor_survives_a_crash_that_tears_a_line() {
     let (journal, _) = node.start().await;
     append(&journal, 0..12).await;
     assert_eq!(deliver(&journal).await, Vec::from_iter(0..12));
-    journal.trim(LIMITS, &[Sink::Webhook], NOW).await;
+    journal.trim(LIMITS, &[Sink::Webhook], NOW, |_| true).await;
     journal.save().await;
     append(&journal, 12..15).await;
     let last = journal.segments(|_| true).pop().unwrap();
@@ -87,7 +87,7 @@ async fn every_record_is_delivered_or_counted() {
     let node = Node::new();
     let (journal, _) = node.start().await;
     append(&journal, 0..200).await;
-    journal.trim(LIMITS, &[Sink::Webhook], NOW).await;
+    journal.trim(LIMITS, &[Sink::Webhook], NOW, |_| true).await;
     assert!(journal.totals().1 <= Stream::Changes.budget(LIMITS.max_bytes));
     let dropped = journal.state().dropped[&Sink::Webhook];
     assert!(dropped > 0);
@@ -96,7 +96,7 @@ async fn every_record_is_delivered_or_counted() {
 
     let later = NOW + 9 * 3_600_000;
     journal.rotate(LIMITS, later);
-    journal.trim(LIMITS, &[Sink::Webhook], later).await;
+    journal.trim(LIMITS, &[Sink::Webhook], later, |_| true).await;
     assert_eq!(journal.totals(), (Extent::default(), 0));
     assert_eq!(journal.state().dropped[&Sink::Webhook], dropped);
 }
@@ -113,9 +113,9 @@ async fn records_dated_by_a_clock_that_was_behind_stay_as_long_as_earlier_ones()
     let appended = journal.append(Stream::Changes, line(1).into(), past, NOW);
     appended.await.unwrap();
     journal.rotate(LIMITS, NOW + 9 * hour);
-    journal.trim(LIMITS, &[], NOW + hour).await;
+    journal.trim(LIMITS, &[], NOW + hour, |_| true).await;
     assert_eq!(journal.totals().0.n_records, 2);
-    journal.trim(LIMITS, &[], NOW + 9 * hour).await;
+    journal.trim(LIMITS, &[], NOW + 9 * hour, |_| true).await;
     assert_eq!(journal.totals().0.n_records, 0);
 }
 
@@ -130,6 +130,22 @@ async fn records_go_to_another_drive_when_one_is_lost() {
     assert!(!home.exists());
     assert_eq!(deliver(&journal).await, [3, 4]);
     assert_eq!(journal.state().dropped[&Sink::Webhook], 3);
+}
+
+#[tokio::test]
+async fn records_that_are_not_archived_expire_only_for_space() {
+    let node = Node::new();
+    let (journal, _) = node.start().await;
+    append(&journal, 0..3).await;
+    let later = NOW + 100 * millis(LIMITS.retention);
+    journal.rotate(LIMITS, later);
+    journal.trim(LIMITS, &[], later, |_| false).await;
+    assert_eq!(journal.totals().0.n_records, 3);
+    assert!(journal.state().usage_gaps().is_empty());
+    journal.trim(Limits { max_bytes: 0, ..LIMITS }, &[], later, |_| false).await;
+    assert_eq!(journal.totals().0.n_records, 0);
+    let causes: Vec<Cause> = journal.state().usage_gaps().iter().map(|gap| gap.cause).collect();
+    assert_eq!(causes, [Cause::Uncounted]);
 }
 
 #[tokio::test]

@@ -1,6 +1,6 @@
 //! Completes a search from the archive, with the records that no node has searched in its journal.
 
-use super::filter::Filter;
+use super::filter::{Filter, Period};
 use super::local::{Part, Request, Response, expiry_warnings, gap_warnings, warning};
 use crate::archive::{Entry, Manifest, Store, has_left, longest};
 use crate::audit::Audit;
@@ -103,7 +103,6 @@ fn lacks(
     manifest: &Manifest,
     filter: &Filter,
 ) -> Vec<AuditWarning> {
-    let from_ms = manifest.complete_ms.max(joined_ms);
     let to_ms = manifest.left_ms.unwrap_or(u64::MAX);
     let mut gaps = manifest.gaps.clone();
     for gap in &mut gaps {
@@ -111,16 +110,28 @@ fn lacks(
     }
     let mut warnings = gap_warnings(node, &gaps, filter.period, filter.wants().1);
     warnings.extend(expiry_warnings(node, manifest.expired_ms, filter));
-    if filter.period.overlaps(from_ms, to_ms) {
+    warnings.extend(unreachable(node, joined_ms, why, manifest, filter.period));
+    warnings
+}
+
+/// The warning about a node that was not asked, if the period has a time that its archive may lack.
+pub(super) fn unreachable(
+    node: u64,
+    joined_ms: u64,
+    why: &str,
+    manifest: &Manifest,
+    period: Period,
+) -> Option<AuditWarning> {
+    let from_ms = manifest.complete_ms.max(joined_ms);
+    period.overlaps(from_ms, manifest.left_ms.unwrap_or(u64::MAX)).then(|| {
         let from = times::print(from_ms);
         let span = match manifest.left_ms {
             Some(left_ms) => format!("from {from} to {}", times::print(left_ms)),
             None => format!("since {from}"),
         };
         let text = format!("could not be asked, so its records {span} may be missing: {why}");
-        warnings.push(warning(node, Kind::Unreachable, &text));
-    }
-    warnings
+        warning(node, Kind::Unreachable, &text)
+    })
 }
 
 #[cfg(test)]

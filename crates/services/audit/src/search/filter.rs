@@ -5,6 +5,7 @@ use crate::journal::{Extent, Stream};
 use crate::source::SourceFilter;
 use crate::table_reads::HOUR_MS;
 use crate::times;
+use crate::usage::DAY_MS;
 use lakeport_admin_api::{
     AUDIT_PAGE_MAX, AccessObject, AuditEvent, AuditOutcome, AuditQuery, AuditRecord, ColumnExposure,
 };
@@ -25,12 +26,19 @@ pub struct Period {
 }
 
 impl Period {
+    pub(crate) const ALL: Self = Self { since_ms: 0, until_ms: u64::MAX };
+
     /// Its start and end as RFC 3339.
     pub fn texts(&self) -> (String, String) {
         (times::print(self.since_ms), times::print(self.until_ms))
     }
 
-    pub(super) fn overlaps(&self, from_ms: u64, to_ms: u64) -> bool {
+    /// Whether it has the start of a day, which is counted from the epoch.
+    pub(crate) fn has_day(&self, day: u64) -> bool {
+        self.overlaps(day * DAY_MS, day * DAY_MS)
+    }
+
+    pub(crate) fn overlaps(&self, from_ms: u64, to_ms: u64) -> bool {
         from_ms < self.until_ms && to_ms >= self.since_ms
     }
 }
@@ -45,6 +53,9 @@ pub struct Filter {
     /// The query's `source`, looked up.
     #[serde(default)]
     pub source: Option<SourceFilter>,
+    /// IDs of recipients and tokens that the query's `recipient` names now.
+    #[serde(default)]
+    pub recipient_ids: BTreeSet<String>,
     /// The start of the period as it was asked for, if [`Self::include_users_hour`] has moved it.
     #[serde(default)]
     asked_since: Option<String>,
@@ -203,6 +214,17 @@ impl Filter {
                     || parts.is_some_and(|(schema, table)| is_named(wanted, schema, table))
             })
         };
+        let is_recipient = || {
+            let token = r.token_id.as_deref();
+            // Lists show a token by the start of its ID.
+            let short = token.and_then(|id| id.get(..8));
+            let wanted = query.recipient.as_deref().and_then(|name| name.strip_prefix("token:"));
+            any(
+                &query.recipient,
+                &[&r.recipient, &r.recipient_id, &r.token_id, &r.token_description],
+            ) || token.is_some_and(|id| self.recipient_ids.contains(id))
+                || (wanted.is_some() && wanted == short)
+        };
         let who = if r.principal.is_some() { &r.principal } else { &r.user };
         (query.events.is_empty() || query.events.contains(&r.event))
             && query.outcome.as_ref().is_none_or(|outcome| *outcome == r.outcome)
@@ -210,7 +232,7 @@ impl Filter {
             && self.share_ids.as_ref().is_none_or(is_visible)
             && (any(&query.share, &[&r.share]) || query.share.as_deref().is_some_and(grants))
             && self.source.as_ref().is_none_or(|source| source.matches(r))
-            && any(&query.recipient, &[&r.recipient, &r.recipient_id, &r.token_id])
+            && is_recipient()
             && any(&query.principal, &[who, &r.access_key])
             && query.text.as_deref().is_none_or(|text| has_text(r, text))
             && self.asked_since.as_ref().is_none_or(|since| r.time >= *since || stands_for_hour(r))
@@ -300,7 +322,7 @@ fn is_named(wanted: &str, schema: &str, table: &str) -> bool {
         || separators.any(|(at, _)| same(&wanted[..at], schema) && same(&wanted[at + 1..], table))
 }
 
-fn same(a: &str, b: &str) -> bool {
+pub(super) fn same(a: &str, b: &str) -> bool {
     if a.is_ascii() && b.is_ascii() {
         a.eq_ignore_ascii_case(b)
     } else {
@@ -309,7 +331,7 @@ fn same(a: &str, b: &str) -> bool {
 }
 
 fn parse_time(name: &str, text: &str, now_ms: u64) -> Result<u64, String> {
-    let date = || times::parse(&format!("{text}T00:00:00Z"));
+    let date = || times::parse_date(text);
     let ago = || Some(now_ms.saturating_sub(times::millis(parse_duration(text).ok()?)));
     times::parse(text).or_else(date).or_else(ago).ok_or_else(|| {
         format!("{name}: '{text}' is not a time: write 2026-01-31T09:00:00Z, 2026-01-31, or a duration before now such as 7d")

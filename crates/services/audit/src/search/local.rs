@@ -25,8 +25,13 @@ pub(super) const SEARCH_TIME_MAX: Duration = Duration::from_secs(20);
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) enum Request {
     Records(Filter, Page),
-    Summary { filter: Filter, interval_ms: Option<u64> },
+    Summary {
+        filter: Filter,
+        interval_ms: Option<u64>,
+    },
     Readers(Filter),
+    /// Upload the requests of this period, so that their usage can be read.
+    Usage(Period),
     Status,
 }
 
@@ -42,6 +47,8 @@ pub(super) struct Response {
     pub(super) status: Option<AuditNode>,
     pub(super) warnings: Vec<AuditWarning>,
     pub(super) is_starting: bool,
+    /// The periods in which its usage may be missing.
+    pub(super) gaps: Vec<Gap>,
     /// Copies in the archive with records that the node's journal lacks.
     pub(super) unsearched: Vec<Entry>,
     /// What it has searched of those segments, and of those that another node wrote.
@@ -85,11 +92,13 @@ impl Audit {
             return Response { warnings: vec![warning], is_starting: true, ..Response::default() };
         }
         self.flush().await;
+        if let Request::Usage(period) = request {
+            return self.settle_usage(period).await;
+        }
         let Some(filter) = request.filter().cloned() else {
-            let always = Period { since_ms: 0, until_ms: u64::MAX };
             return Response {
                 status: Some(self.node_status()),
-                warnings: self.gaps(always, true),
+                warnings: self.gaps(Period::ALL, true),
                 ..Response::default()
             };
         };
@@ -251,20 +260,21 @@ impl Audit {
     fn gaps(&self, period: Period, wants_requests: bool) -> Vec<AuditWarning> {
         let gaps = self.0.journal.state().gaps;
         let mut warnings = gap_warnings(self.0.node.0, &gaps, period, wants_requests);
+        warnings.extend(self.unwritten_warning());
+        warnings
+    }
+
+    pub(super) fn unwritten_warning(&self) -> Option<AuditWarning> {
         let n_unwritten = self.0.recorder.n_unwritten.load(Relaxed);
         if n_unwritten > 0 {
             let why = self.0.errors.lock().get(&Sink::Local).cloned().unwrap_or_default();
             let text = format!(
                 "has {n_unwritten} records in memory that are not searched, because no drive takes them: {why}"
             );
-            warnings.push(self.warning(Kind::Pending, &text));
-        } else if self.0.recorder.is_stalled() {
-            warnings.push(self.warning(
-                Kind::Pending,
-                "has a slow drive, so its newest records are not searched: try again",
-            ));
+            return Some(self.warning(Kind::Pending, &text));
         }
-        warnings
+        let text = "has a slow drive, so its newest records are not searched: try again";
+        self.0.recorder.is_stalled().then(|| self.warning(Kind::Pending, text))
     }
 
     fn node_status(&self) -> AuditNode {
@@ -338,6 +348,16 @@ fn describe(node: u64, gap: &Gap) -> AuditWarning {
                 "recorded only admin changes from {from} to {to}: the setting audit.enabled was off"
             ),
         ),
+        Cause::Uncounted if gap.from_ms > 0 => (
+            Kind::Expired,
+            format!(
+                "deleted records from {from} to {to} for space before their usage was counted: raise audit.max_size"
+            ),
+        ),
+        Cause::Uncounted => (
+            Kind::Expired,
+            format!("had deleted its records up to {to} when it began to keep usage"),
+        ),
         Cause::NoJournal if gap.from_ms > 0 => (
             Kind::NotRecorded,
             format!(
@@ -387,7 +407,7 @@ impl Request {
             Self::Records(filter, _) | Self::Summary { filter, .. } | Self::Readers(filter) => {
                 Some(filter)
             }
-            Self::Status => None,
+            Self::Usage(_) | Self::Status => None,
         }
     }
 

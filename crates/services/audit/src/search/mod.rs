@@ -7,8 +7,10 @@ mod filter;
 mod local;
 mod readers;
 mod summary;
+mod usage;
 
 pub use filter::{Filter, Page, Period};
+pub use usage::{FoundUsage, USAGE_ROWS_MAX, UsageFilter};
 
 use crate::archive::{self, has_left};
 use crate::audit::Audit;

@@ -1,6 +1,7 @@
 //! Adds up reads by table and reader. The rows of several nodes can be added again.
 
 use super::summary::ROWS_MAX;
+use crate::usage::is_doctors;
 use lakeport_admin_api::{AuditReader, AuditRecord, ColumnExposure};
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -19,8 +20,10 @@ impl Readers {
     pub(super) fn add(&mut self, record: AuditRecord, column: Option<ColumnExposure>) {
         let names = [&record.share, &record.schema, &record.table];
         let shared = Vec::from_iter(names.into_iter().flatten().map(String::as_str)).join(".");
+        let is_doctors = is_doctors(&record);
         let (reader_type, reader) = match (record.principal, record.recipient) {
             (Some(user), _) => ("user", user),
+            (None, Some(recipient)) if is_doctors => ("doctor", recipient),
             (None, Some(recipient)) => ("recipient", recipient),
             (None, None) => ("anonymous", "anonymous".to_owned()),
         };

@@ -1,4 +1,4 @@
-//! Adds up records by table, recipient and interval. Sums of several nodes can be added again.
+//! Adds up records by table, recipient and interval, without those of the doctor. Sums of several nodes can be added again.
 
 use lakeport_admin_api::{
     ActivityRow, AuditEvent, AuditOutcome, AuditRecord, ColumnExposure, Latency,
@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::times;
+use crate::usage::{counts_of, is_doctors};
 
 /// Rows of a summary: about 20 MB.
 pub(super) const ROWS_MAX: usize = 20_000;
@@ -26,6 +27,8 @@ pub(super) struct Key {
     schema: Option<String>,
     table: Option<String>,
     recipient: Option<String>,
+    #[serde(default)]
+    recipient_id: Option<String>,
     #[serde(default)]
     column: Option<String>,
 }
@@ -49,6 +52,9 @@ pub(super) struct Sums {
     /// The time of the last request that has a source, its name and its ID.
     #[serde(default)]
     source: Option<(u64, String, Option<String>)>,
+    /// The time of the last request whose token had a description, and that description.
+    #[serde(default)]
+    description: Option<(u64, String)>,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -98,6 +104,10 @@ impl Summary {
         interval_ms: Option<u64>,
         column: Option<ColumnExposure>,
     ) {
+        if is_doctors(&record) {
+            return;
+        }
+        let counts = counts_of(&record);
         let is_success = record.outcome == AuditOutcome::Success;
         let Some(share) = record.share.filter(|_| record.table.is_some() || !is_success) else {
             return;
@@ -110,6 +120,7 @@ impl Summary {
             schema: record.schema.filter(|_| is_known),
             table: record.table.filter(|_| is_known),
             recipient: record.recipient,
+            recipient_id: record.recipient_id,
             column: column.map(String::from),
         };
         let Some(sums) = self.row(key) else { return };
@@ -118,16 +129,9 @@ impl Summary {
             (AuditOutcome::Denied, _) => sums.denied += 1,
             (AuditOutcome::Throttled, _) => sums.throttled += 1,
             _ if !is_answered => sums.failed += 1,
-            (_, AuditEvent::Query) => {
-                sums.queries.add(record.latency_ms);
-                // A download of the portal has the rows in its own response.
-                if record.detail.as_ref().is_some_and(|detail| detail.starts_with("download=")) {
-                    sums.bytes += record.bytes;
-                }
-            }
+            _ if counts.queries > 0 => sums.queries.add(record.latency_ms),
             (_, AuditEvent::Read) => {
                 sums.reads.add(record.latency_ms);
-                sums.bytes += record.bytes;
                 if let (Some(path), None) = (&record.path, interval_ms) {
                     sums.files.add(path);
                     sums.short_reads += u64::from(record.detail.as_deref() == Some(SHORT_READ));
@@ -135,6 +139,9 @@ impl Summary {
             }
             _ => sums.metadata_requests += 1,
         }
+        sums.bytes += counts.bytes_downloaded;
+        let description = record.token_description.map(|text| (time_ms, text));
+        sums.description = sums.description.take().max(description);
         let version =
             record.version.filter(|_| is_answered && record.event != AuditEvent::Metadata);
         widen(&mut sums.versions, version.map(|version| (version, version)));
@@ -160,6 +167,7 @@ impl Summary {
         widen(&mut sums.times_ms, other.times_ms);
         sums.add_addresses(other.addresses);
         sums.source = sums.source.take().max(other.source);
+        sums.description = sums.description.take().max(other.description);
     }
 
     fn row(&mut self, key: Key) -> Option<&mut Sums> {
@@ -187,8 +195,10 @@ impl Summary {
                 schema: key.schema,
                 table: key.table,
                 recipient: key.recipient,
+                recipient_id: key.recipient_id,
+                recipient_removed: false,
                 column: key.column.map(ColumnExposure::from),
-                description: None,
+                description: sums.description.map(|(_, text)| text),
                 advice,
                 queries: sums.queries.count(),
                 reads: sums.reads.count(),

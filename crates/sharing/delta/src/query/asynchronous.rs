@@ -14,7 +14,7 @@ use axum::body::Body;
 use axum::response::Response;
 use futures::FutureExt;
 use lakeport_gateway::Caller;
-use lakeport_gateway::audit::{self, Columns, Exposure};
+use lakeport_gateway::audit::{self, Columns, Exposure, Purpose};
 use lakeport_table_read::Position;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -48,6 +48,7 @@ pub(crate) enum Outcome {
 fn pending(id: &str, pin: &Pin, read: &Read<'_>) -> Response {
     // The poll that gets the files has their columns.
     audit::columns(Columns::all(Exposure::Withheld));
+    audit::purpose(Purpose::Pending);
     let capabilities = &read.capabilities;
     let line = serde_json::json!({"queryStatus": {"queryId": id, "status": "pending"}});
     let format = if capabilities.parquet { Format::Parquet } else { Format::Delta };

@@ -12,18 +12,43 @@ use lakeport_sharing_history::Reading;
 use lakeport_sharing_pipeline::SourceTable;
 use lakeport_table_read::{At, ChangesOf, Error as TableError, Feature, TableSnapshot};
 
+/// How far a client's clock may be ahead. A later time is more likely in the wrong time zone, and its job would miss commits.
+const CLOCK_SKEW_MAX_MS: u64 = 60_000;
+
 impl Read<'_> {
     pub(in crate::query) async fn open_changes(
         &self,
         changes: &ChangesRequest,
     ) -> Result<(SourceTable, Pin), Error> {
         let (latest, versions) = self.bounds(changes).await?;
+        // The range had a commit when the request arrived.
+        if versions.1 < versions.0 {
+            return Err(Error::being_replaced());
+        }
         self.check_first_commit(changes, &latest, versions.0).await?;
         let pin = self.pin(&latest, self.api.pin(&latest), Some(versions));
         Ok((self.subject(latest, &pin).await?, pin))
     }
 
-    /// The table now, and the first and last version that are asked for, as far as there are any.
+    /// Returns where the changes begin; `None` for the version after the latest.
+    async fn first_version(&self, request: &ChangesRequest) -> Result<Option<At>, Error> {
+        let At::Timestamp(time) = request.start else {
+            return Ok(Some(request.start));
+        };
+        self.api.check_since(self.found, time).await?;
+        let publications = &self.api.pipeline.history.publications;
+        let found = Box::pin(publications.published_since(&self.found.table, time)).await;
+        let found = found.map_err(|error| self.found.explain(error))?;
+        if found.is_none() && time > (self.now_ms() + CLOCK_SKEW_MAX_MS).cast_signed() {
+            let reason = "it is after the latest version, and in the future by the server's clock";
+            let reason = reason.to_owned();
+            return self.nothing_yet(TableError::NoSuchTimestamp { timestamp: time, reason }).await;
+        }
+        Ok(found.map(At::Version))
+    }
+
+    /// Returns the table now, and the first and last version that are asked for. If no commit is in the range, the last one is the
+    /// version before the first.
     pub(in crate::query) async fn bounds(
         &self,
         request: &ChangesRequest,
@@ -31,21 +56,13 @@ impl Read<'_> {
         let api = self.api;
         let table = &self.found.table;
         // In this order: what is found for a time is never behind the last version.
-        let start = match request.start {
-            At::Version(version) => Some(version),
-            At::Timestamp(time) => {
-                api.check_since(self.found, time).await?;
-                match api.pipeline.history.publications.published_from(table, time).await {
-                    Err(error @ TableError::NoSuchTimestamp { .. }) => {
-                        return self.nothing_yet(error).await;
-                    }
-                    found => Some(found.map_err(|error| self.found.explain(error))?),
-                }
-            }
-            At::Latest => None,
-        };
+        let start = self.first_version(request).await?;
         let latest = api.open(table, At::Latest).await?;
-        let start = start.unwrap_or(latest.version());
+        let start = match start {
+            Some(At::Version(version)) => version,
+            Some(_) => latest.version(),
+            None => latest.version() + 1,
+        };
         let end = match request.end {
             At::Version(version) => version,
             At::Timestamp(_) => api.open(table, request.end).await?.version(),
@@ -56,6 +73,14 @@ impl Read<'_> {
         let followed =
             reads.check_followed(self.found.for_history(), latest.table_id(), start).await;
         followed.map_err(|error| self.found.explain(error))?;
+        let may_be_empty = match (request.start, request.end) {
+            (At::Timestamp(from), At::Timestamp(to)) => from <= to,
+            // Anywhere else than at the table's end, such bounds are a mistake.
+            _ => end == latest.version(),
+        };
+        if may_be_empty && start.checked_sub(1) == Some(end) {
+            return Ok((latest, (start, end)));
+        }
         if start > latest.version() {
             let version = start;
             let latest = latest.version();
@@ -115,24 +140,31 @@ impl Read<'_> {
             client: self.client,
         }));
         let view = view.await.map_err(|error| self.found.explain(error))?;
-        let (protocol, needed) = view.requirements();
+        let (mut protocol, needed) = view.requirements();
         let head = view.snapshot();
+        let mut own_protocol = head.protocol.clone();
+        let mut metadata = head.metadata.clone();
         if request.wanted == ChangesOf::Rows {
             check_column_names(head)?;
+            // Without a commit in the range, the head is that of a snapshot.
+            if self.is_iceberg() {
+                metadata.declare_feed(&mut protocol);
+                metadata.declare_feed(&mut own_protocol);
+            }
         }
         let needs = &self.found.table.rules.needs;
         let format = choose(capabilities, needs, &needed, &head.possible_features())?;
         let state = StateLines::of(format, &self.found.table);
         let mut lines = Vec::new();
         if request.with_protocols {
-            state.protocol(&mut lines, &head.protocol, Some(version));
+            state.protocol(&mut lines, &own_protocol, Some(version));
         } else {
             // The only one that the client gets: without a later upgrade in it, deletion vectors would be ignored.
             let protocol = protocol_for(capabilities, &protocol, &needed);
             state.protocol(&mut lines, &protocol, None);
         }
         let facts = TableFacts::of_version(Some(version));
-        state.metadata(&mut lines, &head.metadata, facts)?;
+        state.metadata(&mut lines, &metadata, facts)?;
         Ok(Head {
             has_changed_vectors: needed.contains(&Feature::DeletionVectors),
             view,

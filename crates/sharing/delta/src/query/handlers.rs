@@ -95,6 +95,9 @@ pub(crate) async fn files(
     translate(&mut read)?;
     let found = &*read.table_for_renewal().await?;
     let read = Read { found, ..read };
+    if let Some(response) = read.respond_if_idle().await? {
+        return Ok(Outcome::Complete(response));
+    }
     if is_async {
         return Box::pin(read.submit()).await;
     }

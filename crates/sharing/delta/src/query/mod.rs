@@ -7,6 +7,7 @@ mod changes_request;
 mod commits;
 mod handlers;
 mod held;
+mod idle;
 mod pages;
 mod pin;
 mod read;

@@ -94,7 +94,7 @@ impl<'a> Read<'a> {
         pin.table.limit(end_ms, url_ttl)
     }
 
-    fn is_iceberg(&self) -> bool {
+    pub(super) fn is_iceberg(&self) -> bool {
         matches!(self.found.table.source, TableSource::Uniform(_))
     }
 
@@ -167,8 +167,18 @@ impl<'a> Read<'a> {
         let shared = &self.found.table;
         let options = self.is_iceberg().then_some((shared.id, shared.generation));
         let partitions = if shared.needs_partitions() { " with partitions" } else { "" };
+        // After an erasure, each recipient has its own versions that are left out.
+        let erased_below = shared.timeline.erased_below;
+        let is_own = self.is_iceberg()
+            && erased_below > 0
+            && commits.is_some_and(|(start, _)| start <= erased_below);
+        let own = if is_own {
+            format!(" {erased_below} {} {}", self.client, shared.epoch)
+        } else {
+            String::new()
+        };
         let listing =
-            snapshot.listing_id(&format!("{commits:?} {wanted:?} {options:?}{partitions}"));
+            snapshot.listing_id(&format!("{commits:?} {wanted:?} {options:?}{partitions}{own}"));
         Pin { table, commits, listing: u128::from_be_bytes(listing) }
     }
 

@@ -12,6 +12,7 @@ use crate::error::Error;
 use crate::ndjson::{FileLines, StateLines, Versioned};
 use crate::wire::ndjson;
 use lakeport_diagnostics::clients::Quirk;
+use lakeport_gateway::audit::{self, Purpose};
 use lakeport_table_read::{At, ChangesOf};
 use std::sync::Arc;
 
@@ -57,6 +58,9 @@ impl Read<'_> {
         let page = self.page(&opened, token)?;
         let Opened { pin, mut head, files } = opened;
         head.view.audit_columns();
+        if token.is_some() {
+            audit::purpose(Purpose::NextPage);
+        }
         let api = self.api;
         let found = self.found;
         let request = &self.request;

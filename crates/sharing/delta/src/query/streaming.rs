@@ -9,9 +9,10 @@ use crate::error::Error;
 use crate::ndjson::{EndStreamAction, FileLines, StateLines, TableFacts};
 use async_trait::async_trait;
 use lakeport_gateway::Grant;
+use lakeport_gateway::audit::{self, Listing};
 use lakeport_metadata::Freshness;
 use lakeport_metadata::control::Publications;
-use lakeport_table_read::{Change, Changed, TableMetadata};
+use lakeport_table_read::{Change, Changed, FileRow, TableMetadata};
 use std::sync::Arc;
 
 /// Files of the first chunk: a client waits for its first line no longer than these take to sign.
@@ -54,7 +55,7 @@ pub(super) struct Streaming {
     pub(super) history: Option<History>,
     pub(super) wants_end: bool,
     pub(super) refresh_token: Option<String>,
-    n_files: u64,
+    listing: Listing,
 }
 
 #[async_trait]
@@ -98,10 +99,19 @@ impl Lines for Streaming {
     fn counted(&self) -> Counted {
         Counted {
             format: self.lines.format,
-            n_listed: self.n_files,
+            n_listed: self.listing.sums().n_files,
             n_pruned: self.selection.n_pruned,
         }
     }
+}
+
+/// As [`FileRow::n_rows`]. Writers put `numRecords` first, which saves parsing the bounds of every column.
+fn n_rows(row: &FileRow<'_>) -> Option<u64> {
+    let first = || {
+        let rest = row.stats()?.strip_prefix(r#"{"numRecords":"#)?;
+        rest[..rest.find([',', '}'])?].parse().ok()
+    };
+    first().filter(|_| row.deletion_vector().is_none()).or_else(|| row.n_rows())
 }
 
 impl Streaming {
@@ -121,7 +131,7 @@ impl Streaming {
             history: None,
             wants_end: false,
             refresh_token: None,
-            n_files: 0,
+            listing: audit::listing(),
         }
     }
 
@@ -148,10 +158,12 @@ impl Streaming {
             let action = files.commit.map(|(_, action)| action);
             for (row, label) in files.rows().zip(files.labels()) {
                 self.lines.write(out, &snapshot.table, action, &row, label)?;
-                self.n_files += 1;
                 self.expiry_ms.get_or_insert(self.lines.urls.expiry_ms());
             }
         }
+        // Last, because a chunk that fails is not sent.
+        let rows = chosen.iter().flat_map(Chosen::rows);
+        self.listing.add(rows.map(|row| (row.size(), n_rows(&row))));
         Ok(())
     }
 

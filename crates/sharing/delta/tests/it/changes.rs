@@ -180,7 +180,8 @@ async fn changes_that_cannot_be_followed_are_refused_with_the_reason() {
         ("", "must be given"),
         ("endingVersion=1", "must be given"),
         ("startingVersion=0", "not recorded for version 0"),
-        ("startingVersion=2", "the latest is 1"),
+        ("startingVersion=3", "the latest is 1"),
+        ("startingVersion=2&endingVersion=2", "the latest is 1"),
         ("startingVersion=1&endingVersion=0", "less than"),
         ("startingVersion=1&endingTimestamp=2023-11-14T22:13:30Z", "less than"),
         ("startingTimestamp=2033-01-01T00:00:00Z", "timestamp"),
@@ -191,7 +192,7 @@ async fn changes_that_cannot_be_followed_are_refused_with_the_reason() {
         assert_eq!(error_code(&answer), expected, "{parameters}");
         assert!(answer.text().contains(reason), "{}", answer.text());
     }
-    let behind = world.query(&json!({"startingVersion": 2}), &[]).await;
+    let behind = world.query(&json!({"startingVersion": 3}), &[]).await;
     assert!(behind.text().contains("the latest is 1"), "{}", behind.text());
     // Tables that are shared without their history, or with a part of it.
     for table in ["frozen", "later"] {

@@ -71,7 +71,7 @@ async fn bad_queries() {
         json!({"predicateHints": "x"}),
         json!({"timestamp": "yesterday"}),
         json!({"limitHint": "many"}),
-        json!({"startingVersion": 2}),
+        json!({"startingVersion": 3}),
         json!({"pageToken": "x"}),
         json!({"refreshToken": "x"}),
         json!({"timestamp": "1999-01-01T00:00:00Z"}),

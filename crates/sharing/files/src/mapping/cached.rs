@@ -91,7 +91,10 @@ impl Mapping {
         batch: &FileBatch,
         rows: &[usize],
     ) -> Vec<Lookup> {
-        let scope = self.scope_at(version).filter(|_| !self.unchanged.compares(version));
+        // The version is no part of a cached file's key.
+        let depends_on_version = self.unchanged.compares(version)
+            || (action.is_some() && self.erased.covers_changes(version));
+        let scope = self.scope_at(version).filter(|_| !depends_on_version);
         let Some((scope, validator)) = scope.zip(self.validator().await) else {
             return rows.iter().map(|_| Lookup::Miss(None)).collect();
         };

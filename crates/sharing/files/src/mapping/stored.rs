@@ -60,6 +60,7 @@ impl Mapping {
         let plan = self.plan_of(version);
         let mut screening = plan.screen.start();
         self.keeps_table()
+            && !(action.is_some() && self.erased.covers_changes(version))
             && rows.iter().map(|at| batch.row(*at)).all(|row| {
                 let loses_rows = self.applies_vectors
                     && (row.deletion_vector().is_some()
@@ -96,7 +97,11 @@ impl Mapping {
             mapped.basis = Basis::Source;
             return Ok(false);
         }
-        let findings = plan.screen.start().findings(row);
+        let findings = if file.is_substitute() {
+            plan.screen.doubts()
+        } else {
+            plan.screen.start().findings(row)
+        };
         let loses_rows = file.deleted.is_some() || file.only.is_some() || !all_pass;
         if !loses_rows && !plan.withholds_surplus && self.is_cleared(plan, row, findings) {
             return self.list_unchanged(&file, row, mapped);

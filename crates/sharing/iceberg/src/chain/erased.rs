@@ -13,6 +13,9 @@ use serde_json::Value;
 /// The name suffix of a manifest that can't be read. Clients report only that name.
 pub(super) const ERASED: &str = "rows-were-erased-reload-the-table-with-a-new-checkpoint.avro";
 
+/// The files that an append claims if nobody has counted them. No append has so many, so no position is taken for its end.
+const UNKNOWN_SIZE: u64 = 4_000_000;
+
 impl SnapshotChain {
     pub(super) fn precedes_erasure(&self, append: Append) -> bool {
         append.after.unwrap_or(append.version) < self.table.timeline.erased_below
@@ -30,7 +33,7 @@ impl SnapshotChain {
         let mut missing = end.clone();
         let mut listing = Listing::new();
         let name = format!("{PREFIX}{}-end.avro", append.id);
-        let n_files = self.size_of(append.id).unwrap_or(1).cast_signed();
+        let n_files = self.size_of(append.id).unwrap_or(UNKNOWN_SIZE).cast_signed();
         missing.counts = Some(ManifestCounts { files: [n_files, 0, 0], rows: [n_files, 0, 0] });
         missing.manifest.path = self.uri(append, &format!("{PREFIX}{}-{ERASED}", append.id));
         end.manifest.path = self.uri(append, &name);

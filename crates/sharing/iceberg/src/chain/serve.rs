@@ -173,14 +173,14 @@ impl SnapshotChain {
         Ok(None)
     }
 
-    /// Records how many files an append has. Fails if they were erased before that, since no position in it is known to be its end.
+    /// Records how many files an append has, unless they were erased before that.
     async fn record_size(&self, append: Append) -> Result<(), Error> {
         if !append.has_files || append.is_state || self.size_of(append.id).is_some() {
             return Ok(());
         }
         let manifests = &self.listing(append, KEPT).await?.manifests;
         if manifests.iter().any(|listed| listed.manifest.path.ends_with(ERASED)) {
-            return Err(Error::FilesDeleted { version: append.version });
+            return Ok(());
         }
         let size = AppendSize {
             snapshot_id: append.id,

@@ -5,10 +5,9 @@ use crate::open::open_source;
 use futures::future::BoxFuture;
 use lakeport_sharing_history::ResolvedTable;
 use lakeport_sharing_policy::filter::name_of;
-use lakeport_sharing_policy::projection::{is_within, leaves};
+use lakeport_sharing_policy::projection::{WithheldNames, is_within, leaves};
 use lakeport_table_read::{At, Error};
 use serde::Serialize;
-use std::collections::HashSet;
 
 #[derive(Debug)]
 pub struct TableNotes {
@@ -25,15 +24,6 @@ pub struct MaskedField {
     /// The dotted name of what is masked of it.
     field: String,
     mask: String,
-}
-
-/// Whether a text has a name at the beginning of a word, ignoring case and separators.
-fn mentions(text: &str, name: &str) -> bool {
-    let fold = |text: &str| text.to_lowercase().replace(['_', '-'], " ");
-    let text = fold(text);
-    let name = fold(name);
-    text.match_indices(&name)
-        .any(|(at, _)| !text[..at].ends_with(|c: char| c.is_ascii_alphabetic()))
 }
 
 impl Previews {
@@ -55,13 +45,9 @@ impl Previews {
             let plan = context.plan(&snapshot).await?;
             let projection = &plan.projection;
             let shared = leaves(&projection.shared_fields());
-            let known: HashSet<&str> = shared.iter().flat_map(|leaf| leaf.1.split('.')).collect();
-            let all = leaves(&plan.fields);
-            let names = all.iter().map(|leaf| &leaf.1).chain(projection.hidden.keys());
-            let mut withheld =
-                names.flat_map(|name| name.split('.')).filter(|name| !known.contains(name));
+            let withheld = WithheldNames::new(&plan.fields, projection);
             let description = snapshot.metadata.description.clone();
-            let description = description.filter(|text| !withheld.any(|name| mentions(text, name)));
+            let description = description.filter(|text| !withheld.occur_in(text));
             let masks = table.options.masks.iter().filter_map(|(name, mask)| {
                 let path = projection.hidden.get(name)?.as_ref()?;
                 let column = projection.fields[path[0]].name.clone();
@@ -73,17 +59,5 @@ impl Previews {
             });
             Ok(TableNotes { description, masks: masks.collect() })
         })
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::mentions;
-
-    #[test]
-    fn a_name_is_found_however_it_is_written() {
-        assert!(mentions("With Net margins.", "net_margin"));
-        assert!(mentions("社員の給与を含む", "給与"));
-        assert!(!mentions("Paid orders", "id"));
     }
 }

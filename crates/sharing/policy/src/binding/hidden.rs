@@ -33,6 +33,15 @@ pub(super) struct Hidden {
     names: String,
 }
 
+/// A shared column that is or may be a hidden one under another name.
+#[derive(Debug)]
+pub struct Suspect {
+    /// The hidden column's name in the options.
+    pub hidden: String,
+    pub column: String,
+    pub is_certain: bool,
+}
+
 struct Leaf {
     path: Vec<usize>,
     name: String,
@@ -119,6 +128,25 @@ impl Hidden {
         policy: &Policy,
         is_checked: impl Fn(&str) -> bool,
     ) -> Result<(), String> {
+        match self.suspects(policy, is_checked)?.first() {
+            None => Ok(()),
+            Some(Suspect { hidden, column, is_certain: true }) => Err(format!(
+                "column '{column}' is the masked or excluded column '{hidden}' under another name, so it needs a \
+                 mask or an exclusion too"
+            )),
+            Some(Suspect { hidden, column, is_certain: false }) => Err(format!(
+                "column '{column}' may be the masked or excluded column '{hidden}' under another name"
+            )),
+        }
+    }
+
+    /// Finds the shared columns that are or may be one of the hidden columns that `is_checked` selects.
+    pub(super) fn suspects(
+        &self,
+        policy: &Policy,
+        is_checked: impl Fn(&str) -> bool,
+    ) -> Result<Vec<Suspect>, String> {
+        let mut suspects = Vec::new();
         let leaves = leaves_of(policy);
         let known = set_of(&self.fields);
         for (name, path) in policy.projection.hidden.iter().filter(|(name, _)| is_checked(name)) {
@@ -144,21 +172,15 @@ impl Hidden {
                 let is_in = |ids: &HashSet<i32>| {
                     leaf.forms.iter().any(|(id, _)| id.is_some_and(|id| ids.contains(&id)))
                 };
-                let other = &leaf.name;
-                if leaf.is_among(&bound) || is_in(&past.holders) {
-                    return Err(format!(
-                        "column '{other}' is the masked or excluded column '{name}' under another name, so it needs a \
-                         mask or an exclusion too"
-                    ));
-                }
-                if !leaf.is_among(&known) && (!past.is_complete || is_in(&past.replacements)) {
-                    return Err(format!(
-                        "column '{other}' may be the masked or excluded column '{name}' under another name"
-                    ));
+                let is_certain = leaf.is_among(&bound) || is_in(&past.holders);
+                let is_new = !leaf.is_among(&known);
+                if is_certain || (is_new && (!past.is_complete || is_in(&past.replacements))) {
+                    let column = leaf.name.clone();
+                    suspects.push(Suspect { hidden: name.clone(), column, is_certain });
                 }
             }
         }
-        Ok(())
+        Ok(suspects)
     }
 }
 

@@ -13,6 +13,8 @@ use lakeport_table_read::low_level::{Literal, LiteralType, Predicate, parse_filt
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
+pub(super) const NOT_SET: &str = "is not set";
+
 /// The values of the parameters that a table's filters name.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Arguments {
@@ -82,8 +84,27 @@ impl Arguments {
         recipient: Option<&Attributes>,
         today: i32,
     ) -> Result<Self, Error> {
+        Self::of(parameters(options), recipient, today)
+    }
+
+    /// The arguments for the conditions that name only properties.
+    pub(super) fn of_properties(
+        options: &TableOptions,
+        properties: &Properties,
+    ) -> Result<Self, Error> {
+        let mut parameters = parameters(options);
+        parameters.retain(|parameter| parameter.written_as == LiteralType::Property);
+        let recipient = Attributes { properties: properties.clone(), ..Attributes::default() };
+        Ok(Self { skips_variables: true, ..Self::of(parameters, Some(&recipient), 0)? })
+    }
+
+    fn of(
+        parameters: Vec<Literal>,
+        recipient: Option<&Attributes>,
+        today: i32,
+    ) -> Result<Self, Error> {
         let mut all = Self::default();
-        for parameter in parameters(options) {
+        for parameter in parameters {
             let (values, known) = match (parameter.written_as, recipient) {
                 (LiteralType::CurrentDate, _) => {
                     all.day = Some(today);
@@ -103,7 +124,7 @@ impl Arguments {
             // An empty list would pass all rows under NOT IN, and an empty text under >=.
             let values =
                 values.filter(|values| !values.is_empty() && !values.contains(&String::new()));
-            let mut values = values.ok_or_else(|| refusal(&parameter, "is not set"))?;
+            let mut values = values.ok_or_else(|| refusal(&parameter, NOT_SET))?;
             values.sort_unstable();
             values.dedup();
             known.insert(parameter.text, values);
@@ -184,7 +205,7 @@ impl Arguments {
             let unfit = |_| refusal(parameter, "has a value of the wrong type");
             Typed::new(&literal, field).map(|_| literal).map_err(unfit)
         };
-        values.ok_or_else(|| refusal(parameter, "is not set"))?.iter().map(typed).collect()
+        values.ok_or_else(|| refusal(parameter, NOT_SET))?.iter().map(typed).collect()
     }
 }
 

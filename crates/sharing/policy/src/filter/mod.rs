@@ -7,18 +7,22 @@ mod arguments;
 mod bind;
 mod bounds;
 mod eval;
+mod fixed;
 mod index;
 mod literal;
+mod properties;
 mod source_type;
 #[cfg(test)]
 mod tests;
 
 pub use arguments::{Arguments, parameters};
+pub use fixed::FixedFilter;
 pub use index::FilterIndex;
 use lakeport_table_read::delta_schema::Field;
 use lakeport_table_read::low_level::{Comparison, Predicate, parse_filter};
 use lakeport_table_read::{Error, Pruning};
 use literal::Literal;
+pub use properties::{PropertyProblem, PropertyUse};
 use source_type::SourceType;
 pub(crate) use source_type::mark as mark_source_types;
 

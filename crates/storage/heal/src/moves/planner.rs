@@ -2,7 +2,7 @@
 //! their share. One node plans for the cluster, and `lakeport_placement` chooses the moves.
 
 use crate::healer::Shared;
-use lakeport_jobs::{Failure, Job as Task};
+use lakeport_jobs::{Failure, Gauges, Job as Task};
 use lakeport_metadata::Freshness;
 use lakeport_metadata::control::{ClusterMap, Drive, PlacementGroup, Position, basis_revision};
 use lakeport_placement::{
@@ -51,6 +51,7 @@ impl Shared {
             task.round_after(PLAN_EVERY, async {
                 if !self.duties.tends_cluster() {
                     (led_since, idle, missing_since) = (None, None, None);
+                    task.report(Gauges::default());
                     return Ok(());
                 }
                 if led_since.get_or_insert_with(Instant::now).elapsed() < self.settings.plan_after {
@@ -68,16 +69,26 @@ impl Shared {
                     gather: missing_since.is_none_or(|since| since.elapsed() > GATHER_AFTER),
                 };
                 if idle == Some(basis) {
+                    self.report_stuck(&task, &stuck);
                     return Ok(());
                 }
                 let plan = plan(&map, basis);
-                report_stuck(&plan.stuck, &mut stuck);
+                log_stuck(&plan.stuck, &mut stuck);
+                self.report_stuck(&task, &stuck);
                 let is_idle = plan.moves.is_empty() && plan.empty.is_empty();
                 idle = is_idle.then_some(basis);
                 self.propose_plan(&map, plan).await
             })
             .await;
         }
+    }
+
+    fn report_stuck(&self, task: &Task, stuck: &[Stuck]) {
+        let positions: usize = stuck.iter().map(|stuck| stuck.positions).sum();
+        let mut gauges = Gauges::default();
+        gauges.set("lakeport_positions_stuck", &[], positions as f64);
+        let duties = Arc::clone(&self.duties);
+        task.report_while(gauges, move || duties.tends_cluster());
     }
 
     /// Proposes the plan. Each command carries the epoch or revision that it is based on, so a
@@ -233,10 +244,8 @@ fn empty_drives(map: &ClusterMap) -> Vec<DriveId> {
     empty.map(|drive| drive.id).collect()
 }
 
-/// Reports the positions that can't be moved. The warnings are logged only when they change.
-fn report_stuck(now: &[Stuck], reported: &mut Vec<Stuck>) {
-    let positions: usize = now.iter().map(|stuck| stuck.positions).sum();
-    metrics::gauge!("lakeport_positions_stuck").set(positions as f64);
+/// Logs the positions that can't be moved, if they have changed.
+fn log_stuck(now: &[Stuck], reported: &mut Vec<Stuck>) {
     if now != reported {
         for stuck in now {
             tracing::warn!("{stuck}");

@@ -54,7 +54,7 @@ async fn a_drive_that_does_not_answer_is_no_healthy_one() {
     let silent = world.drives[1];
     world.shards.read_fault(silent, Some(ReadFault::Unknown));
     let job = world.ended(world.healer.start_heal()).await;
-    assert_eq!(job.shards_left, 12, "{job:?}");
+    assert_eq!((&job.state, job.shards_left), (&JobState::Failed, 12), "{job:?}");
     assert!(!job.message.is_empty());
     world.shards.end_faults();
     let job = world.ended(world.healer.start_heal()).await;
@@ -122,5 +122,6 @@ async fn what_can_not_be_healed_is_reported() {
     let job = world.ended(world.healer.start_heal()).await;
     assert_eq!((job.writes_lost, job.shards_left), (1, 0), "{job:?}");
     let job = world.ended(world.healer.start_heal()).await;
+    assert_eq!(job.state, JobState::Failed, "{job:?}");
     assert_eq!(job.writes_lost, 1, "a second look finds it again: {job:?}");
 }

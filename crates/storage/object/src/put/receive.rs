@@ -123,6 +123,10 @@ impl Engine {
             match choose::choose(known, class, self.random()) {
                 Err(Error::Unavailable { .. })
                     if shards.refresh().await && retries.wait().await => {}
+                Err(refusal @ (Error::Unavailable { .. } | Error::OutOfSpace)) => {
+                    metrics::counter!("lakeport_object_write_quorum_lost_total").increment(1);
+                    return Err(refusal);
+                }
                 chosen => return chosen,
             }
         }

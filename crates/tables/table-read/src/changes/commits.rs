@@ -24,6 +24,8 @@ pub enum ChangesOf {
 
 /// Commits that follow one another.
 pub struct Commits {
+    /// The version of the first of them.
+    pub start: u64,
     /// The table as the first of them left it. For an Iceberg table, the version whose schema describes all their files.
     pub first: Arc<TableSnapshot>,
     /// What readers of plain Parquet files would get wrong, in the schema of any of them or in a file that is listed.
@@ -44,6 +46,7 @@ impl Commits {
     }
 
     pub(crate) fn of_iceberg(
+        start: u64,
         first: Arc<TableSnapshot>,
         features: Vec<Feature>,
         changes: IcebergChanges,
@@ -52,6 +55,7 @@ impl Commits {
             protocol: first.protocol.clone(),
             told: Vec::new(),
             iceberg: Some(changes),
+            start,
             first,
             features,
         }
@@ -203,6 +207,7 @@ impl Look {
             wanted,
             n_states: 0,
             found: Commits {
+                start: first.version,
                 features: first.schema_features(),
                 protocol: first.protocol.clone(),
                 told: Vec::new(),

@@ -23,7 +23,7 @@ use crate::features::Feature;
 use crate::kernel::{Cancel, FileAction, FileBatch};
 use crate::limits::COMMITS_DEADLINE;
 use crate::reader::TableReader;
-use crate::snapshot::{Source, TableSnapshot};
+use crate::snapshot::{Source, TableMetadata, TableProtocol, TableSnapshot};
 use futures::future::BoxFuture;
 use lakeport_iceberg_format::{Entry, ManifestFile};
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
@@ -84,7 +84,9 @@ impl TableReader {
                 let loaded = load_with(&files, described_by, table, &caches, &other)?;
                 let has_vectors =
                     other.has_deletes && changes.has_vectors(&files, &loaded.iceberg, &caches)?;
-                Ok(changes.into_commits(&files, described_by.clone(), loaded, has_vectors, wanted))
+                let start = versions.first().map_or(0, |state| state.version);
+                let described_by = described_by.clone();
+                Ok(changes.into_commits(&files, start, described_by, loaded, has_vectors, wanted))
             };
             let commits = self.pool.run(COMMITS_DEADLINE, look).await;
             commits.map(Arc::new).map_err(|error| remedies.explain(error))
@@ -136,6 +138,20 @@ impl TableReader {
     }
 }
 
+impl TableMetadata {
+    /// Declares the change data feed that every Iceberg table has. Clients of the delta format read a feed only from a table that says
+    /// it has one.
+    pub fn declare_feed(&mut self, protocol: &mut TableProtocol) {
+        const FEATURE: &str = "changeDataFeed";
+        self.configuration.insert("delta.enableChangeDataFeed".to_owned(), "true".to_owned());
+        match &mut protocol.writer_features {
+            Some(features) if features.iter().any(|name| name == FEATURE) => {}
+            Some(features) => features.push(FEATURE.to_owned()),
+            None => protocol.min_writer_version = 4,
+        }
+    }
+}
+
 impl IcebergChanges {
     /// Whether a changed file has a deletion vector.
     fn has_vectors(
@@ -158,25 +174,19 @@ impl IcebergChanges {
     fn into_commits(
         self,
         files: &Files,
+        start: u64,
         described_by: IcebergState,
         mut loaded: LoadedIceberg,
         has_vectors: bool,
         wanted: ChangesOf,
     ) -> Commits {
         if wanted == ChangesOf::Rows {
-            // Clients of the delta format read a feed only from a table that says it has one.
-            let property = "delta.enableChangeDataFeed".to_owned();
-            let configuration = &mut loaded.metadata.configuration;
-            configuration.insert(property, "true".to_owned());
-            match &mut loaded.protocol.writer_features {
-                Some(features) => features.push("changeDataFeed".to_owned()),
-                None => loaded.protocol.min_writer_version = 4,
-            }
+            loaded.metadata.declare_feed(&mut loaded.protocol);
         }
         let first = TableSnapshot::of_iceberg(files.table.clone(), Arc::new(described_by), loaded);
         let mut features = first.schema_features();
         features.extend(has_vectors.then_some(Feature::DeletionVectors));
-        Commits::of_iceberg(Arc::new(first), features, self)
+        Commits::of_iceberg(start, Arc::new(first), features, self)
     }
 
     /// Hands all changes to `give`, in the order of their versions, until it says no.

@@ -7,9 +7,9 @@ use crate::error::Error;
 use crate::kernel::FileRow;
 use crate::reader::TableReader;
 use lakeport_iceberg_format::{Snapshot, TableMetadata as IcebergMetadata};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-/// What decides whether a rollback or a branch swap is listed without the compactions that it undoes.
+/// What decides which steps are listed, such as whether a rollback or a branch swap is listed without the compactions that it undoes.
 #[derive(Default)]
 pub struct UndoContext {
     /// The snapshot ids of the shared versions, from [`TableReader::UNDONE_MAX`] before the listed ones.
@@ -17,6 +17,8 @@ pub struct UndoContext {
     /// A rollback or branch swap up to this version is refused: 0.1.0 listed the compacted files too, and a stream may have a
     /// position in that list.
     pub refused_until: Option<u64>,
+    /// Versions that are known to change none of the reader's rows. Their delete files may be erased.
+    pub skipped: BTreeSet<u64>,
 }
 
 /// Two snapshots whose difference is a change. `None` is the empty table.
@@ -70,6 +72,9 @@ pub(super) fn add_steps(
     state: &IcebergState,
 ) -> Result<(), Error> {
     let version = state.version;
+    if undo.skipped.contains(&version) {
+        return Ok(());
+    }
     let before = previous.and_then(|state| state.snapshot_id);
     let find = |id: Option<i64>| {
         let found = id.map(|id| table.snapshot(id).cloned());

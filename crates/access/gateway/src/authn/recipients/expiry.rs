@@ -35,7 +35,7 @@ pub fn expires_soon(view: &ControlView, token: &Token, now: TimestampMs) -> bool
         let is_temporary = end <= token.created.plus(TEMPORARY_TTL);
         now < end && !is_temporary && period.is_some_and(|period| end <= now.plus(period))
     };
-    token.replaced_by.is_none() && token.expires.is_some_and(is_near)
+    !token.is_replaced() && token.expires.is_some_and(is_near)
 }
 
 impl Gateway {

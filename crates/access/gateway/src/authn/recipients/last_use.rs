@@ -5,7 +5,7 @@ use crate::gateway::Gateway;
 use bytes::Bytes;
 use lakeport_jobs::JobSet;
 use lakeport_metadata::control::limits::TOKEN_USES_MAX;
-use lakeport_metadata::control::{ControlView, LastUse, Token};
+use lakeport_metadata::control::{ControlView, LastUse, ReadError, Token};
 use lakeport_metadata::{Freshness, MetadataError};
 use lakeport_proto::control::{self as row, RecordTokenUses, TokenUse, command, outcome};
 use parking_lot::Mutex;
@@ -38,6 +38,10 @@ impl TokenUses {
 
 impl Gateway {
     pub(crate) fn note_use(&self, token: Uuid, address: IpAddr) {
+        // The owner's doctor is no use by the recipient.
+        if crate::audit::is_doctor_token(token) {
+            return;
+        }
         let at = self.clock.wall();
         let address = address.to_canonical();
         let mut pending = self.token_uses.0.lock();
@@ -57,6 +61,14 @@ impl Gateway {
         let here = self.token_uses.0.lock().get(&token.id).copied();
         let uses = here.into_iter().chain(token.last_use);
         uses.max_by_key(|used| used.at)
+    }
+
+    /// Waits until the other nodes have had the time to record the first uses that they have seen.
+    pub async fn wait_for_first_uses(&self, view: &ControlView) -> Result<(), ReadError> {
+        if view.map()?.is_some_and(|map| map.nodes.len() > 1) {
+            tokio::time::sleep(2 * RECORD_EVERY).await;
+        }
+        Ok(())
     }
 
     /// Starts the job that records uses in control state.

@@ -1,6 +1,6 @@
 //! Decides on automatic rebuilds, as a pure function of the rules and the leader's observations.
 
-use super::feasible::check_feasible;
+use super::feasible::{check_feasible, check_placement};
 use super::holds::Holds;
 use super::print_duration;
 use super::step::{Step, Target};
@@ -17,6 +17,10 @@ use std::time::Duration;
 const READMIT_AFTER: Duration = Duration::from_secs(60);
 /// The most notices of one kind that the health report lists individually.
 const NOTICES_MAX: usize = 16;
+
+/// Up to this many outages are planned during their delay, so that nobody waits for a rebuild that has no place. Each plan
+/// visits every placement group.
+const PLANNED_EARLY_MAX: usize = 4;
 
 /// The operator's settings and maintenance holds.
 #[derive(Clone, Debug, Default)]
@@ -140,6 +144,9 @@ pub fn decide(rules: &Rules, facts: &Facts<'_>) -> Decision {
             }
             check_partition(rules, facts, target, &outages, &rebuilding)?;
             if down_for < delay {
+                if outages.len() <= PLANNED_EARLY_MAX {
+                    check_placement(map, target)?;
+                }
                 let left = print_duration(delay - down_for);
                 return Err((Wait::Delay, format!("it has {left} left to return")));
             }
@@ -153,8 +160,11 @@ pub fn decide(rules: &Rules, facts: &Facts<'_>) -> Decision {
             Ok(()) => decision.steps.push(Step::GiveUp(target)),
             Err((wait, why)) => {
                 decision.waits.push(wait);
-                let notice = format!("the automatic rebuild of {name} waits: {why}");
-                decision.notices.push(notice);
+                decision.notices.push(if wait == Wait::NoPlace {
+                    format!("{name} can't be rebuilt automatically: {why}")
+                } else {
+                    format!("the automatic rebuild of {name} waits: {why}")
+                });
             }
         }
     }

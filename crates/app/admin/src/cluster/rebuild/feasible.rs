@@ -21,17 +21,39 @@ pub(super) fn check_feasible(facts: &Facts<'_>, target: Target) -> Result<(), Re
         let why = "not all data is known to be readable without it; bring back the drives and nodes that are down";
         return Err((Wait::Unreadable, why.to_owned()));
     }
+    let moves = check_placement(map, target)?;
+    let own: Vec<&Move> = moves.iter().filter(|m| drives.contains(&m.from)).collect();
+    check_space(facts, &moves, &own)
+}
+
+/// Checks that other drives can take the target's shards, and returns all moves that the planner would make.
+pub(super) fn check_placement(map: &ClusterMap, target: Target) -> Result<Vec<Move>, Refusal> {
+    let drives: BTreeSet<DriveId> = target.drives(map).map(|drive| drive.id).collect();
     let pools = Pool::all(map, &drives).into_iter();
     let moves: Vec<Move> = pools.flat_map(|p| p.plan_to_completion().moves).collect();
     let positions = map.placement_groups.values().flat_map(|g| &g.positions);
     let n_positions = positions.filter(|p| drives.contains(&p.drive)).count();
     let own: Vec<&Move> = moves.iter().filter(|m| drives.contains(&m.from)).collect();
     if own.len() < n_positions || concentrates(map, &moves, &own) {
-        let why = "the other drives can't take its shards without lowering the fault tolerance; replace it, or add drives or \
-                   a node";
-        return Err((Wait::NoPlace, why.to_owned()));
+        let remedy = match target {
+            Target::Drive(drive) => replacement_advice(drive),
+            Target::Node(node) => format!(
+                "bring it back, or run `lakeport admin node lost ALIAS {node}` and start a node in its place"
+            ),
+        };
+        let why = format!(
+            "the other drives can't take its shards without lowering the fault tolerance; {remedy}"
+        );
+        return Err((Wait::NoPlace, why));
     }
-    check_space(facts, &moves, &own)
+    Ok(moves)
+}
+
+/// What an operator can do about a drive that is down.
+pub fn replacement_advice(drive: DriveId) -> String {
+    format!(
+        "bring it back, or mount an empty drive at its path and run `lakeport admin drive replace ALIAS {drive}`"
+    )
 }
 
 /// A write with fewer than k shards in total is ignored, because waiting cannot restore it.

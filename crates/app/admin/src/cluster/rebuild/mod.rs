@@ -15,6 +15,7 @@ mod tests;
 mod timers;
 
 pub use decide::{Decision, Facts, Rules, Wait, decide, given_up_notices};
+pub use feasible::replacement_advice;
 pub(super) use routes::routes;
 pub use step::{Step, Target};
 pub use timers::{Probes, Timers};

@@ -350,6 +350,17 @@ fn a_rebuild_needs_room_on_the_drives_that_take_the_shards() {
 }
 
 #[test]
+fn a_drive_whose_shards_have_no_place_is_to_be_replaced_at_once() {
+    let mut store = Store::of(4);
+    store.set_drive(11, DriveState::DriveRemoved);
+    store.move_all(11, 10, true);
+    store.set_drive(10, DriveState::DriveDown);
+    store.waits(0, &[Wait::NoPlace]);
+    let command = format!("`lakeport admin drive replace ALIAS {}`", drive(10));
+    assert!(store.after(0).notices[0].contains(&command));
+}
+
+#[test]
 fn a_rebuild_never_concentrates_shards() {
     let mut store = Store::of(4);
     store.set_node(1, NodeState::NodeDown);

@@ -4,10 +4,11 @@ use super::Edit;
 use crate::error::AdminError;
 use crate::shares::iceberg_views::report;
 use crate::shares::lineage;
+use crate::shares::state::repair;
 use crate::shares::terms::{Terms, kept_filters, sets_filters};
 use crate::table_check::Source;
 use lakeport_admin_api::TableOptionsView;
-use lakeport_metadata::control::{Restrictions, SchemaSource, fold_name};
+use lakeport_metadata::control::{Restrictions, SchemaSource, SharedTable, fold_name};
 use lakeport_types::{ErrorClass, HasClass};
 use std::collections::BTreeMap;
 
@@ -56,7 +57,7 @@ impl Edit<'_> {
     /// not looked at. Returns whether the table stays closed, with the binding that it has.
     pub(super) async fn stays_closed(
         &mut self,
-        name: &str,
+        table: &SharedTable,
         source: &Source,
         old: &Terms,
         new: &mut Terms,
@@ -64,6 +65,7 @@ impl Edit<'_> {
         addressed: Addressed,
     ) -> Result<bool, AdminError> {
         let sharing = &self.admin.sharing;
+        let name = format!("{}.{}", table.schema, table.name);
         let binding = &old.options.schema_binding;
         if binding.is_empty() || (addressed == Addressed::Itself && !sets_filters(change)) {
             return Ok(false);
@@ -76,25 +78,32 @@ impl Edit<'_> {
                 .with_remedy("to open a view, name it with --approve-view instead of --table"));
         }
         let kept = kept_filters(&old.options, change);
-        if addressed == Addressed::Itself && !kept.is_empty() {
-            return Err(closed.with_remedy(format!(
-                "to open it, check the options that this change keeps, and pass them too: {}",
-                kept.join(", ")
-            )));
+        let retained = source.retained.as_ref();
+        if addressed == Addressed::Itself
+            && !kept.is_empty()
+            && !repair::hiding_suffices(
+                sharing,
+                &source.table,
+                retained,
+                &old.options,
+                &new.options,
+            )
+            .await
+        {
+            let remedy = Box::pin(self.remedy_for_kept(table, change, &kept)).await;
+            return Err(
+                AdminError::invalid(report::cause_of(&closed.body().message)).with_remedy(remedy)
+            );
         }
         if addressed != Addressed::Implicitly {
             new.options.n_reopenings += 1;
-            self.reopened.push(name.to_owned());
+            self.reopened.push(name);
             return Ok(false);
         }
         if kept.is_empty() {
             // It opens if the columns that have changed are no longer named.
-            let carried = sharing.validator.carry_binding(
-                &source.table,
-                &new.options,
-                source.retained.as_ref(),
-                binding,
-            );
+            let carried =
+                sharing.validator.carry_binding(&source.table, &new.options, retained, binding);
             if let Ok(carried) = carried.await {
                 new.options.schema_binding = carried;
                 new.options.n_reopenings += 1;
@@ -102,8 +111,38 @@ impl Edit<'_> {
             }
         }
         new.options.schema_binding.clone_from(binding);
-        self.left_closed.push(name.to_owned());
+        self.left_closed.push(name);
         Ok(true)
+    }
+
+    /// Spells out the options that a change of a closed table must have too. `kept` are their flags.
+    async fn remedy_for_kept(
+        &self,
+        table: &SharedTable,
+        change: &TableOptionsView,
+        kept: &[&str],
+    ) -> String {
+        let mut found = None;
+        if let Some(share) = &self.existing {
+            found = repair::find(&self.admin.sharing, self.view, share, table).await;
+        }
+        let flags = found.and_then(|mut repair| {
+            // The change has its own value for these.
+            let options = &mut repair.options;
+            options.columns.take_if(|_| change.columns.is_some());
+            options.row_filter.take_if(|_| change.row_filter.is_some());
+            options.partition_filter.take_if(|_| change.partition_filter.is_some());
+            repair.flags().filter(|flags| !flags.is_empty())
+        });
+        match flags {
+            Some(flags) => {
+                format!("to open it, check these options, and pass them too: {}", flags.join(" "))
+            }
+            None => format!(
+                "to open it, check the options that this change keeps, and pass them too: {}",
+                kept.join(", ")
+            ),
+        }
     }
 
     /// Has sources remember the bindings of the tables that this edit removes from their schemas. A table that is

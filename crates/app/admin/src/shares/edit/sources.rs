@@ -102,9 +102,52 @@ impl Edit<'_> {
             .await?;
             self.admin.discovery.check_prefix(&new).await?;
         }
+        self.note_lost_exclusions(schema, &new)?;
         self.remove_discovered(schema)?;
         self.expose(format!("{schema}.*"), &terms);
         self.push_source(schema, Some(new));
+        Ok(())
+    }
+
+    /// Requires a confirmation if a new source lacks exclusions that another schema has for the same namespace or prefix.
+    fn note_lost_exclusions(&mut self, schema: &str, new: &SchemaSource) -> Result<(), AdminError> {
+        let location = source_location(new);
+        for (other, mut source) in sources::of_share(self.view, self.id)? {
+            if fold_name(&other) == fold_name(schema) || source_location(&source) != location {
+                continue;
+            }
+            source.exclude.retain(|pattern| !is_excluded(new, pattern));
+            if !source.exclude.is_empty() {
+                self.consequences.push(format!(
+                    "{schema}.* also shares the tables of {location} that were removed or excluded from {other}.*: {}.",
+                    some_of(&source.exclude)
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Removes a schema that is empty before and after this edit. Call it after the steps that add something.
+    pub(crate) fn remove_empty_schema(&mut self, name: &str) -> Result<(), AdminError> {
+        let schema = self.view.schema(self.id, name)?;
+        let schema = schema.ok_or_else(|| AdminError::no_such("NoSuchSchema", "schema", name))?;
+        let folded = fold_name(name);
+        let is_own = |other: &str| fold_name(other) == folded;
+        let command = &self.command;
+        if schema.source.is_some()
+            || !self.view.tables_of_schema(self.id, name, None, 1)?.is_empty()
+            || !self.view.volumes_of_schema(self.id, name, None, 1)?.is_empty()
+            || self.awaiting()?.iter().any(|table| is_own(&table.schema))
+            || command.add_tables.iter().any(|table| is_own(&table.schema))
+            || command.add_volumes.iter().any(|volume| is_own(&volume.schema))
+            || command.set_sources.iter().any(|set| is_own(&set.schema))
+        {
+            return Err(AdminError::invalid(format!("schema '{name}' is not empty"))
+                .with_remedy("first remove its tables, its volumes, and its namespace or prefix"));
+        }
+        // A table that another request adds meanwhile must not leave with the schema.
+        self.admission.needs_basis = true;
+        self.remove_schema(&schema.name);
         Ok(())
     }
 

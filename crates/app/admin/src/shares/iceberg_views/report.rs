@@ -3,7 +3,7 @@
 use crate::error::AdminError;
 use crate::shares::source::is_excluded;
 use lakeport_admin_api::{ShareView, SkippedTableView, ViewDefinition};
-use lakeport_diagnostics::{Advice, Code, Diagnostic, Warning, shell_word};
+use lakeport_diagnostics::shell_word;
 use lakeport_metadata::control::{ControlView, SharedTable, SharedView, ViewState};
 use lakeport_proto::control::EntryKind;
 use std::collections::BTreeSet;
@@ -44,76 +44,9 @@ pub(crate) fn version(
     }
 }
 
-/// The remedy for a view that waits or is closed: its words, and its diagnostic.
-pub(crate) fn approval(
-    control: &ControlView,
-    table: &SharedTable,
-) -> Result<(String, Diagnostic), AdminError> {
-    let mut diagnostic =
-        Diagnostic::inline(Code::ViewChanged { schema: &table.schema, table: &table.name });
-    if let Some(version) = version(control, table)? {
-        let word = shell_word(&format!("{}/{}@{version}", table.schema, table.name));
-        diagnostic.advice = format!(
-            "Pass `--approve-view {word}` to `lakeport share update` to share this version of the view"
-        );
-    }
-    Ok((diagnostic.advice.clone(), diagnostic))
-}
-
 /// The message about a table that a schema change has closed, without the remedy for tables.
 pub(crate) fn cause_of(message: &str) -> &str {
     message.split(". To open it").next().unwrap_or_default()
-}
-
-/// Why a shared view is closed, with the remedy.
-pub(crate) fn closure(
-    control: &ControlView,
-    table: &SharedTable,
-) -> Result<Option<String>, AdminError> {
-    let Some(view) = &table.options.view else {
-        return Ok(None);
-    };
-    let why = match control.view_state(table)? {
-        ViewState::Open | ViewState::Outdated => return Ok(None),
-        ViewState::Unapproved if !view.closed => "it reached this site before its data".to_owned(),
-        ViewState::Unapproved => format!("it has changed: {}", view.pending),
-        ViewState::ViewGone => "it was dropped, renamed or created again".to_owned(),
-        ViewState::TableGone => format!(
-            "its table {}.{} was dropped, renamed or created again",
-            view.table_namespace.join("."),
-            view.table
-        ),
-    };
-    Ok(Some(format!("the view is closed, because {why}. {}", approval(control, table)?.0)))
-}
-
-/// About the views that wait or are closed.
-pub(crate) fn warnings(
-    control: &ControlView,
-    tables: &[SharedTable],
-    diagnostics: &mut Vec<Diagnostic>,
-) -> Result<Vec<Warning>, AdminError> {
-    let mut all = Vec::new();
-    for table in tables {
-        let Some(view) = &table.options.view else {
-            continue;
-        };
-        let name = format!("{}.{}", table.schema, table.name);
-        let (advice, diagnostic) = approval(control, table)?;
-        let waiting = (!view.pending.is_empty()).then(|| {
-            format!("a change of the view waits for approval: {}. {advice}", view.pending)
-        });
-        if control.view_state(table)? == ViewState::Outdated {
-            all.push(Warning::new(Advice::TableNotShared, format!(
-                "{name}: queries wait until the view's new definition has been read. If that takes \
-                 more than a moment, `lakeport share sync` shows why"
-            )));
-        } else if let Some(message) = closure(control, table)?.or(waiting) {
-            all.push(Warning::new(Advice::TableNotShared, message).about(name));
-            diagnostics.push(diagnostic);
-        }
-    }
-    Ok(all)
 }
 
 /// Lists the views of each shared namespace that the share neither has nor excludes.

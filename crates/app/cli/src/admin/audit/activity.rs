@@ -1,11 +1,13 @@
 //! `lakeport share activity`: who accessed shares.
 
-use super::text::{millis, plain, print_records, print_warnings};
+use super::text::{millis, plain, print_records, print_warnings, recipient_text};
 use crate::admin::human_bytes;
 use crate::local_time::local;
 use crate::target::{parse_alias, parse_share};
 use crate::{ClientError, Context};
-use lakeport_admin_api::{self as api, ActivityQuery, ActivityRow, AuditPage, SourceReader};
+use lakeport_admin_api::{
+    self as api, ActivityQuery, ActivityRow, AuditPage, SourceReader, UsageQuery,
+};
 use lakeport_diagnostics::Advice;
 
 const HEADINGS: [&str; 12] = [
@@ -26,7 +28,7 @@ const HEADINGS: [&str; 12] = [
 pub(crate) const READER_HEADINGS: [&str; 8] =
     ["SHARE", "TABLE", "RECIPIENT", "SOURCE", "COLUMNS", "ROWS", "HISTORY", "CAN READ"];
 
-/// Show who queried and downloaded shared tables, over all nodes
+/// Show who queried and downloaded shared tables, or each recipient's usage for an invoice
 #[derive(clap::Args)]
 #[command(
     override_usage = "lakeport share activity ALIAS[/SHARE] [OPTIONS]",
@@ -34,9 +36,11 @@ pub(crate) const READER_HEADINGS: [&str; 8] =
   lakeport share activity here
   lakeport share activity here/analytics-share --table HR.employees --since 7d
   lakeport share activity here --source s3://analytics/payroll --column salary --since 30d
-  lakeport share activity here --recipient acme --since 2026-01-01 --until 2026-02-01 --interval 1d
+  lakeport share activity here --recipient acme --since 12h --interval 1h
+  lakeport share activity here --usage month --since 2026-01 --until 2026-02 --csv
   lakeport share activity here/analytics-share --records --limit 0 --json",
     after_help = "TIME is a duration before now (12h, 7d), a date in UTC (2026-01-31), or RFC 3339 (2026-01-31T09:00:00+01:00).
+With --usage it is a date or a month (2026-01) in UTC. The doctor's requests appear only with --records.
 A warning says when a node could not be asked, or when records of the period were dropped or have expired.
 This command is about recipients. `lakeport table access` and `lakeport admin audit search --by-reader` also show users."
 )]
@@ -56,13 +60,13 @@ pub(crate) struct Args {
     /// Only queries in which this column was visible or masked, or may have been; needs a share, --table or --source
     #[arg(long)]
     column: Option<String>,
-    /// Only this recipient: its name, or a token ID
+    /// Only this recipient: its name or ID, or the ID or description of a share's token
     #[arg(long)]
     recipient: Option<String>,
-    /// Start of the period
-    #[arg(long, value_name = "TIME", default_value = "7d")]
-    since: String,
-    /// End of the period (default: now)
+    /// Start of the period (default: 7d, or this month with --usage)
+    #[arg(long, value_name = "TIME")]
+    since: Option<String>,
+    /// End of the period, which is left out (default: now)
     #[arg(long, value_name = "TIME")]
     until: Option<String>,
     /// Split the summary into periods of this length, such as 1h or 1d
@@ -74,6 +78,20 @@ pub(crate) struct Args {
     /// Most records to print; 0 prints all (default: 100)
     #[arg(long, requires = "records")]
     limit: Option<u64>,
+    /// Print each recipient's usage by UTC day or month, with totals; it is kept for three years
+    #[arg(
+        long,
+        value_name = "PERIOD",
+        value_parser = ["day", "month"],
+        conflicts_with_all = ["table", "source", "column", "interval", "records"]
+    )]
+    usage: Option<String>,
+    /// Split the usage by table
+    #[arg(long, requires = "usage")]
+    by_table: bool,
+    /// Print the usage as CSV
+    #[arg(long, requires = "usage")]
+    csv: bool,
 }
 
 pub(crate) async fn run(args: Args, context: &Context) -> Result<(), ClientError> {
@@ -90,6 +108,17 @@ pub(crate) async fn run(args: Args, context: &Context) -> Result<(), ClientError
             (name.alias, Some(name.share))
         }
     };
+    if let Some(interval) = args.usage {
+        let query = UsageQuery {
+            since: args.since,
+            until: args.until,
+            interval: Some(interval.into()),
+            share,
+            recipient: args.recipient,
+            by_table: args.by_table,
+        };
+        return super::usage::run(&alias, &query, args.csv, context).await;
+    }
     let api = context.api(&alias)?;
     let query = ActivityQuery {
         share,
@@ -97,7 +126,7 @@ pub(crate) async fn run(args: Args, context: &Context) -> Result<(), ClientError
         source: crate::table_path::to_source(args.source, &alias, context).await?,
         column: args.column,
         recipient: args.recipient,
-        since: Some(args.since),
+        since: args.since,
         until: args.until,
         interval: args.interval,
         records: args.records,
@@ -186,10 +215,9 @@ pub(crate) fn reader_cells(reader: &SourceReader) -> Vec<String> {
 
 fn cells(row: &ActivityRow) -> Vec<String> {
     let table = row.schema.as_ref().zip(row.table.as_ref());
-    let recipient = match (&row.recipient, &row.description) {
-        (Some(recipient), Some(description)) => format!("{recipient} ({description})"),
-        (Some(recipient), None) => recipient.clone(),
-        (None, _) => "(no valid credentials)".to_owned(),
+    let recipient = match &row.recipient {
+        Some(name) => recipient_text(name, row.description.as_deref(), row.recipient_removed),
+        None => "(no valid credentials)".to_owned(),
     };
     let versions = match row.min_version.zip(row.max_version) {
         Some((min, max)) if min < max => format!("{min}-{max}"),

@@ -3,6 +3,7 @@
 pub(crate) mod activity;
 mod readers;
 mod text;
+mod usage;
 
 use super::{human_bytes, read_input};
 use crate::local_time::local;

@@ -25,6 +25,12 @@ pub(super) fn plain(text: &str) -> String {
     crate::output::escaped(text, &[])
 }
 
+/// A recipient in a summary. A token of a share is known by its description.
+pub(super) fn recipient_text(name: &str, description: Option<&str>, is_removed: bool) -> String {
+    let notes = Vec::from_iter(description.into_iter().chain(is_removed.then_some("removed")));
+    if notes.is_empty() { name.to_owned() } else { format!("{name} ({})", notes.join(", ")) }
+}
+
 pub(super) fn millis(ms: f64) -> String {
     format!("{ms:.1} ms")
 }
@@ -170,8 +176,9 @@ fn row(record: &AuditRecord) -> Vec<String> {
         }
     };
     let status = record.http_status.map(|status| format!(" ({status})")).unwrap_or_default();
-    let mut details: Vec<String> =
-        record.through.iter().chain(&record.reason).chain(&record.detail).cloned().collect();
+    let purpose = record.purpose.as_ref().map(ToString::to_string);
+    let mut details = Vec::from_iter(record.through.clone().or(purpose));
+    details.extend(record.reason.iter().chain(&record.detail).cloned());
     details.extend(columns_text("columns", &record.columns));
     details.extend(columns_text("masked", &record.masked_columns));
     details.extend(columns_text("withheld", &record.withheld_columns));

@@ -2,6 +2,7 @@
 
 use super::Changes;
 use crate::control::keys as key;
+use crate::control::model::{SharedState, TableStateRow};
 use crate::control::read_error::ReadError;
 use crate::control::rows::{decode, lookup};
 use lakeport_kv::Rows;
@@ -32,6 +33,7 @@ pub(super) fn of(before: &dyn Rows, changes: &Changes) -> Result<Vec<ControlEven
             key::SHARE => events.extend(rows.share(row_key)?),
             key::GRANT => events.extend(rows.grant(row_key)?),
             key::TOKEN => events.extend(rows.token(row_key)?),
+            key::TABLE_STATE => events.extend(rows.table_state(row_key, id)?),
             key::ENTRY => {
                 let (old, new) = rows.pair::<EntryRow>(row_key)?;
                 if let Some(old) = old {
@@ -119,6 +121,48 @@ impl Difference<'_> {
             _ => return Ok(None),
         };
         Ok(Some(event(name, [("share", row.name)])))
+    }
+
+    /// Reports a new state, a new cause of it, or a change of columns.
+    fn table_state(&self, row_key: &[u8], share: &[u8]) -> Result<Option<ControlEvent>, ReadError> {
+        let (old, new) = self.pair::<TableStateRow>(row_key)?;
+        let old = old.unwrap_or_default();
+        let is_removed = new.is_none();
+        let new = new.unwrap_or_default();
+        let gist = |row: &TableStateRow| {
+            let first = row.conditions.first()?;
+            Some((first.state.clone(), first.cause.clone(), first.n_recipients > 0))
+        };
+        let columns = new.changes.last().filter(|last| Some(*last) != old.changes.last());
+        if gist(&old) == gist(&new) && columns.is_none() {
+            return Ok(None);
+        }
+        // The removal of a share has its own event.
+        let share_key = key::hash(key::SHARE, share);
+        if self.changes.binary_search_by(|(key, _)| key.cmp(&share_key)).is_ok() {
+            return Ok(None);
+        }
+        let share = self.named::<ShareRow>(key::SHARE, share)?;
+        let named = if is_removed { &old } else { &new };
+        let state = if is_removed { "removed" } else { SharedState::of(&new).as_str() };
+        let first = new.conditions.first().cloned().unwrap_or_default();
+        let n_recipients = Some(first.n_recipients).filter(|n| *n > 0);
+        let columns = columns.cloned().unwrap_or_default();
+        Ok(Some(event(
+            "Share:TableStateChanged",
+            [
+                ("share", share.name),
+                ("schema", named.schema.clone()),
+                ("table", named.name.clone()),
+                ("state", state.to_owned()),
+                ("previousState", SharedState::of(&old).as_str().to_owned()),
+                ("cause", first.cause),
+                ("message", first.message),
+                ("recipients", n_recipients.map(|n| n.to_string()).unwrap_or_default()),
+                ("addedColumns", columns.added.join(",")),
+                ("removedColumns", [columns.removed, columns.withheld].concat().join(",")),
+            ],
+        )))
     }
 
     fn grant(&self, row_key: &[u8]) -> Result<Option<ControlEvent>, ReadError> {

@@ -4,7 +4,7 @@ use super::change::{Applied, Change, Stop, done, refuse};
 use super::nodes::feature_level;
 use super::{breaks, check};
 use crate::control::keys as key;
-use crate::control::level::{BOUNDED_RETENTION, SHARE_HISTORY};
+use crate::control::level::{BOUNDED_RETENTION, ERASED_CHANGES, SHARE_HISTORY};
 use crate::control::limits::READER_BYTES_MAX;
 use crate::control::promises;
 use crate::control::rows::{decode, scan, scan_uuids};
@@ -14,8 +14,8 @@ use bytes::Bytes;
 use lakeport_proto::control::history_command::Kind;
 use lakeport_proto::control::publishing::Mode;
 use lakeport_proto::control::{
-    Counters, ForgetHistory, HistoryCommand, Promise, PutReader, ReaderRow, Reason, RecordRead,
-    ShareHistory, TableIdRow, TableRow, table_row,
+    Counters, ErasedChanges, ForgetHistory, HistoryCommand, Promise, PutErasedChanges, PutReader,
+    ReaderRow, Reason, RecordRead, ShareHistory, TableIdRow, TableRow, table_row,
 };
 use uuid::Uuid;
 
@@ -27,6 +27,9 @@ const FORKS_MS: u64 = 366 * 86_400_000;
 
 /// Bucket IDs that a recovery skips. A new bucket with the ID of one whose creation was lost would serve that one's objects.
 const LOST_BUCKETS_MAX: u64 = 1 << 20;
+
+/// The hashes of a table's location and of a filter.
+const ERASED_CHANGES_ID_BYTES: usize = 32;
 
 /// A stream may be one history window behind, and then pause for another.
 const READ_WINDOWS_MAX: u64 = 2;
@@ -168,6 +171,7 @@ pub(super) fn apply(change: &mut Change<'_>, command: HistoryCommand) -> Applied
         Kind::Read(read) => record_read(change, &read)?,
         Kind::Reader(put) => put_reader(change, put)?,
         Kind::Resume(resume) => super::resume_sharing::apply(change, &resume)?,
+        Kind::Erased(put) => put_erased_changes(change, put)?,
         Kind::Forget(expired) => forget(change, expired)?,
         // Every surviving node reports the same recovery.
         Kind::RecoveredMs(at_ms) => {
@@ -224,12 +228,33 @@ fn put_reader(change: &mut Change<'_>, put: PutReader) -> Result<(), Stop> {
     Ok(())
 }
 
+fn put_erased_changes(change: &mut Change<'_>, put: PutErasedChanges) -> Result<(), Stop> {
+    if feature_level(change)? < ERASED_CHANGES {
+        return Err(check::invalid("records of erased changes need a higher feature level"));
+    }
+    for edit in put.edits {
+        check::at_most("the id of erased changes", edit.id.len(), ERASED_CHANGES_ID_BYTES)?;
+        let row_key = key::erased_changes(&edit.id);
+        if let Some(mut row) = edit.row {
+            row.updated_ms = change.now_ms();
+            change.put(&row_key, &row);
+        } else {
+            change.delete(&row_key);
+        }
+    }
+    Ok(())
+}
+
 fn forget(change: &mut Change<'_>, expired: ForgetHistory) -> Result<(), Stop> {
     for row_key in expired.keys {
         let is_expired = match row_key.first() {
             Some(&key::PUBLICATION) => true,
             Some(&key::READER) => {
                 let row: Option<ReaderRow> = change.lookup("reader", &row_key)?;
+                row.is_some_and(|row| row.updated_ms < expired.before_ms)
+            }
+            Some(&key::ERASED_CHANGES) => {
+                let row: Option<ErasedChanges> = change.lookup("erased changes", &row_key)?;
                 row.is_some_and(|row| row.updated_ms < expired.before_ms)
             }
             _ => return Err(check::invalid("a key is not that of a publication or a reader")),

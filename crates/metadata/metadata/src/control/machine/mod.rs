@@ -45,6 +45,7 @@ mod shares;
 mod site;
 mod staged_tables;
 mod table_grants;
+mod table_states;
 mod token_lifecycle;
 mod tokens;
 mod users;
@@ -232,6 +233,7 @@ fn dispatch(change: &mut Change<'_>, kind: Kind) -> Applied {
         Kind::HideBucket(c) => buckets::hide(change, &c),
         Kind::PutErasure(c) => erasures::put(change, c),
         Kind::PutVerdict(row) => verdicts::put(change, row),
+        Kind::RecordTableStates(c) => table_states::record(change, c),
         Kind::PutBucketAccess(c) => buckets::put_access(change, c),
         Kind::ChangeRanges(c) => ranges::change(change, c),
         Kind::CreateShare(c) => shares::create_share(change, c),

@@ -5,14 +5,14 @@ use super::share_edit::ShareEdit;
 use super::{check, history};
 use crate::control::keys as key;
 use crate::control::level::GUARDED_ADDITIONS;
-use crate::control::limits::{SHARES_MAX, TABLE_OPTIONS_BYTES_MAX};
+use crate::control::limits::{NOTICE_BYTES_MAX, SHARES_MAX, TABLE_OPTIONS_BYTES_MAX};
 use crate::control::names::{check_share_name, fold_name};
 use crate::control::rows::{decode, scan, scan_uuids};
 use bytes::Bytes;
 use lakeport_proto::control::outcome::Kind as OutcomeKind;
 use lakeport_proto::control::{
-    CreateShare, Reason, RemoveShare, ShareRow, ShareRule, TableOptions, TableRow, UpdateShare,
-    VolumeRow,
+    CreateShare, Reason, RemoveShare, ShareNotice, ShareRow, ShareRule, TableOptions, TableRow,
+    UpdateShare, VolumeRow,
 };
 use lakeport_restrictions::Restrictions;
 use prost::Message;
@@ -54,6 +54,7 @@ pub(super) fn create_share(change: &mut Change<'_>, command: CreateShare) -> App
         owner: command.owner,
         prunes_before_copy: command.prunes_before_copy,
         rule: command.rule.map_or(Ok(None), checked_rule)?,
+        notice: checked_notice(change, command.notice)?,
         ..ShareRow::default()
     };
     history::begin(change)?;
@@ -100,6 +101,7 @@ pub(super) fn update_share(change: &mut Change<'_>, command: UpdateShare) -> App
         && command.withhold.is_empty()
         && command.release.is_empty()
         && command.prunes_before_copy.is_none()
+        && command.notice.is_none()
         && command.owner.is_empty();
     if nothing_listed && !command.set_description {
         return Ok(OutcomeKind::Share(share));
@@ -112,6 +114,9 @@ pub(super) fn update_share(change: &mut Change<'_>, command: UpdateShare) -> App
     share.prunes_before_copy = command.prunes_before_copy.unwrap_or(share.prunes_before_copy);
     if !command.owner.is_empty() {
         share.owner = command.owner;
+    }
+    if let Some(text) = command.notice {
+        share.notice = checked_notice(change, text)?;
     }
     if let Some(rule) = command.rule {
         share.rule = checked_rule(rule)?;
@@ -195,6 +200,12 @@ fn check_additions(
     Ok(())
 }
 
+/// An empty notice is none.
+fn checked_notice(change: &Change<'_>, text: String) -> Result<Option<ShareNotice>, Stop> {
+    check::at_most("the notice", text.len(), NOTICE_BYTES_MAX)?;
+    Ok((!text.is_empty()).then(|| ShareNotice { text, set_ms: change.now_ms() }))
+}
+
 /// An empty rule is none.
 fn checked_rule(rule: ShareRule) -> Result<Option<ShareRule>, Stop> {
     check::at_most("the share's rule", rule.encoded_len(), TABLE_OPTIONS_BYTES_MAX)?;
@@ -231,7 +242,13 @@ fn remove_tables(change: &mut Change<'_>, share: Uuid) -> Result<(), Stop> {
         change.delete(&key::hash(key::VOLUME_ID, &row.volume_id));
         change.delete(&volume_key);
     }
-    for tag in [key::SCHEMA, key::FORMER_TABLE, key::WITHHELD_TABLE] {
+    for tag in [
+        key::SCHEMA,
+        key::FORMER_TABLE,
+        key::WITHHELD_TABLE,
+        key::TABLE_STATE,
+        key::TABLE_CONDITION,
+    ] {
         for (row_key, _) in scan(change.rows(), &key::uuid(tag, share), None, usize::MAX)? {
             change.delete(&row_key);
         }

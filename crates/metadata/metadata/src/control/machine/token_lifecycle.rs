@@ -2,10 +2,12 @@
 
 use super::change::{Applied, Area, Change, Stop, check_basis, done, refuse};
 use super::check;
+use super::nodes::feature_level;
 use super::recipients::get_recipient;
 use super::tokens::{check_hash, create_token, get_token, remove_token};
 use crate::control::basis::basis_revision;
 use crate::control::keys as key;
+use crate::control::level::REPEATABLE_ROTATION;
 use crate::control::limits::{
     AUDIENCES_MAX, PROVIDER_PATTERNS_MAX, TOKEN_USES_MAX, TOKENS_PER_ISSUER_MAX,
     TOKENS_PER_RECIPIENT_MAX,
@@ -18,8 +20,7 @@ use lakeport_proto::control::{
 };
 use uuid::Uuid;
 
-/// Creates a token, and shortens the lifetime of the one that it replaces. A retry, known by id and
-/// hash, gets the token.
+/// Creates a token, and marks the one that it replaces. A retry, known by id and hash, gets the token.
 pub(super) fn issue_token(change: &mut Change<'_>, command: IssueToken) -> Applied {
     let token = command.token.unwrap_or_default();
     let settings = command.settings.unwrap_or_default();
@@ -36,9 +37,14 @@ pub(super) fn issue_token(change: &mut Change<'_>, command: IssueToken) -> Appli
         check_basis(basis.as_ref(), Some(recipient.revision), "the recipient")?;
         if !command.replaces.is_empty() {
             let replaced = check::id("token", &command.replaces)?;
-            replace(change, replaced, &token, command.overlap_ms)?;
+            let has_link = settings.link_expires_ms != 0;
+            let is_repeatable = feature_level(change)? >= REPEATABLE_ROTATION;
+            if is_repeatable {
+                supersede(change, replaced, &command.supersedes)?;
+            }
+            replace(change, replaced, &token, command.overlap_ms, has_link && is_repeatable)?;
         }
-        if recipient.n_tokens >= TOKENS_PER_RECIPIENT_MAX {
+        if command.supersedes.is_empty() && recipient.n_tokens >= TOKENS_PER_RECIPIENT_MAX {
             remove_oldest_expired(change, recipient_id)?;
         }
     } else if !command.replaces.is_empty() {
@@ -125,24 +131,80 @@ fn is_over(token: &TokenRow, now_ms: u64) -> bool {
     ends.iter().any(|&end| end != 0 && end <= now_ms)
 }
 
-/// A rotation never extends the old token's lifetime.
+/// Removes the unused replacement that an earlier rotation gave a token. Without one, the token must not be rotated yet.
+fn supersede(change: &mut Change<'_>, old: Uuid, replacement: &[u8]) -> Result<(), Stop> {
+    if get_token(change, old)?.replaced_by != replacement {
+        return Err(refuse(Reason::WrongState, "the token was rotated meanwhile"));
+    }
+    if replacement.is_empty() {
+        return Ok(());
+    }
+    let row = get_token(change, check::id("token", replacement)?)?;
+    if row.last_use.is_some() || !row.replaced_by.is_empty() {
+        return Err(refuse(Reason::WrongState, "the token's replacement is in use"));
+    }
+    remove_token(change, &RemoveToken { token_id: row.token_id }).map(drop)
+}
+
+/// Marks a token as rotated. An overlap of 0 ends it at once, even if the overlap would wait for a link.
 fn replace(
     change: &mut Change<'_>,
     id: Uuid,
     by: &CreateToken,
     overlap_ms: u64,
+    waits_for_link: bool,
 ) -> Result<(), Stop> {
     let mut row = get_token(change, id)?;
     if row.recipient_id != by.recipient_id {
         return Err(refuse(Reason::NoSuchToken, "the token is of another recipient"));
     }
-    let end = change.now_ms().saturating_add(overlap_ms);
-    if row.expires_ms == 0 || row.expires_ms > end {
-        row.expires_ms = end;
+    if waits_for_link && overlap_ms > 0 {
+        row.settings.get_or_insert_default().pending_overlap_ms = overlap_ms;
+    } else {
+        begin_overlap(&mut row, change.now_ms(), overlap_ms);
     }
     row.replaced_by = by.token_id.clone();
     row.revision = change.revise(Area::Recipients);
     change.put(&key::uuid(key::TOKEN, id), &row);
+    Ok(())
+}
+
+/// An overlap never extends the token's lifetime.
+fn begin_overlap(row: &mut TokenRow, now_ms: u64, overlap_ms: u64) {
+    let end = now_ms.saturating_add(overlap_ms);
+    if row.expires_ms == 0 || row.expires_ms > end {
+        row.expires_ms = end;
+    }
+}
+
+/// What became of the link that a rotation waits for.
+#[derive(Clone, Copy)]
+pub(super) enum Link {
+    Used,
+    Removed,
+}
+
+/// Begins the overlap of the token that waits for the link of `new`, or cancels its rotation.
+pub(super) fn settle_rotation(
+    change: &mut Change<'_>,
+    new: &TokenRow,
+    link: Link,
+) -> Result<(), Stop> {
+    let prefix = key::uuid(key::TOKEN_OF_RECIPIENT, check::id("recipient", &new.recipient_id)?);
+    for id in scan_uuids(change.rows(), "token", &prefix, None, usize::MAX)? {
+        let mut old = get_token(change, id)?;
+        let settings = old.settings.get_or_insert_default();
+        let overlap_ms = std::mem::take(&mut settings.pending_overlap_ms);
+        if overlap_ms == 0 || old.replaced_by != new.token_id {
+            continue;
+        }
+        match link {
+            Link::Used => begin_overlap(&mut old, change.now_ms(), overlap_ms),
+            Link::Removed => old.replaced_by.clear(),
+        }
+        old.revision = change.revise(Area::Recipients);
+        change.put(&key::uuid(key::TOKEN, id), &old);
+    }
     Ok(())
 }
 
@@ -195,7 +257,12 @@ pub(super) fn activate_token(change: &mut Change<'_>, command: ActivateToken) ->
     change.delete(&key::hash(key::TOKEN_HASH, &row.secret_hash));
     change.put_raw(&hash_key, id.as_bytes());
     row.secret_hash = command.secret_hash;
-    row.settings.get_or_insert_default().link_expires_ms = 0;
+    let settings = row.settings.get_or_insert_default();
+    settings.link_expires_ms = 0;
+    if feature_level(change)? >= REPEATABLE_ROTATION {
+        settings.activated_ms = change.now_ms();
+    }
+    settle_rotation(change, &row, Link::Used)?;
     row.revision = change.revise(Area::Recipients);
     change.put(&key::uuid(key::TOKEN, id), &row);
     Ok(OutcomeKind::Token(row))

@@ -4,6 +4,7 @@ use super::recipients::{
     check_named, delete_grants_of, delete_recipient, get_recipient, put_grant, put_new_recipient,
 };
 use super::shares::get_share;
+use super::token_lifecycle::{Link, settle_rotation};
 use crate::control::keys as key;
 use crate::control::limits::TOKENS_PER_RECIPIENT_MAX;
 use bytes::Bytes;
@@ -88,6 +89,9 @@ pub(super) fn remove_token(change: &mut Change<'_>, command: &RemoveToken) -> Ap
         delete_recipient(change, recipient_id, &recipient)?;
     } else {
         delete_token(change, id)?;
+        if row.settings.as_ref().is_some_and(|settings| settings.link_expires_ms != 0) {
+            settle_rotation(change, &row, Link::Removed)?;
+        }
         recipient.n_tokens -= 1;
         change.put(&key::uuid(key::RECIPIENT, recipient_id), &recipient);
     }

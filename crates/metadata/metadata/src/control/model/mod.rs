@@ -10,6 +10,7 @@ mod publishing;
 mod secrets;
 mod shape;
 mod share;
+mod table_state;
 mod token;
 mod withheld;
 
@@ -30,6 +31,7 @@ pub use share::{
     CatalogName, DeltaEntry, IcebergSource, Schema, Share, SharedTable, SharedTableRef,
     TableSource, Volume,
 };
+pub use table_state::{SharedState, TableStateRow};
 pub use token::{Federation, LastUse, RateLimits, Recipient, RemovedToken, Token, TokenKind};
 pub use token::{Properties, properties_row};
 pub use withheld::WithheldTable;

@@ -3,8 +3,8 @@ use super::shape::{RowShapeError, uuid, uuid_or_none};
 use bytes::Bytes;
 use lakeport_proto::control::{
     BoundBucket, EntryKind, EntryRow, OwnOptions, PublishedVersion, SchemaRow, SchemaSource,
-    ShareRow, ShareRule, SharedEntry, TableIdRow, TableOptions, TableRow, Timeline, UniformSource,
-    VolumeRow, table_row,
+    ShareNotice, ShareRow, ShareRule, SharedEntry, TableIdRow, TableOptions, TableRow, Timeline,
+    UniformSource, VolumeRow, table_row,
 };
 use lakeport_restrictions::{Restrictions, bound_table};
 use lakeport_types::TimestampMs;
@@ -38,6 +38,8 @@ pub struct Share {
     pub rule: Option<ShareRule>,
     /// Whether it is known without a scan that no table has a filter, mask or column list.
     pub is_known_unrestricted: bool,
+    /// The owner's text for its recipients.
+    pub notice: Option<ShareNotice>,
 }
 
 impl Share {
@@ -58,6 +60,7 @@ impl Share {
             owner: _,
             prunes_before_copy: _,
             is_known_unrestricted: _,
+            notice: _,
         } = self;
         let of_rule = rule.as_ref().map_or_else(Restrictions::default, Restrictions::of_rule);
         Restrictions { publishing: publishing.text().map(Cow::Owned), ..of_rule }
@@ -480,6 +483,7 @@ impl TryFrom<ShareRow> for Share {
             prunes_before_copy,
             rule,
             is_known_unrestricted,
+            notice,
         } = row;
         Ok(Self {
             id: uuid("share", &share_id)?,
@@ -496,6 +500,7 @@ impl TryFrom<ShareRow> for Share {
             prunes_before_copy,
             rule,
             is_known_unrestricted,
+            notice,
         })
     }
 }

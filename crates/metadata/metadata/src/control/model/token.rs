@@ -7,6 +7,7 @@ use lakeport_proto::control::PropertyValues;
 use lakeport_proto::control::{self as row, RecipientRow, TokenRow};
 use lakeport_types::TimestampMs;
 use std::net::IpAddr;
+use std::time::Duration;
 use uuid::Uuid;
 
 /// The values that filters refer to, by name. Each name has at least one.
@@ -68,8 +69,12 @@ pub struct Token {
     pub federation: Option<Federation>,
     /// When its activation link expires, for as long as that is unused. The token has no secret until then.
     pub link_expires: Option<TimestampMs>,
+    /// When its activation link was used.
+    pub activated: Option<TimestampMs>,
     /// The token that a rotation replaced it with.
     pub replaced_by: Option<Uuid>,
+    /// The overlap that begins when the link of that token is used; `None` once it has begun.
+    pub pending_overlap: Option<Duration>,
     /// Its last recorded use.
     pub last_use: Option<LastUse>,
 }
@@ -147,6 +152,11 @@ impl Token {
     /// Whether it has ended at `now` ([`super::super::ControlView::now`]).
     pub fn is_expired(&self, now: TimestampMs) -> bool {
         self.expires.is_some_and(|end| end <= now)
+    }
+
+    /// Whether it was rotated, and no longer waits for the link of its replacement.
+    pub fn is_replaced(&self) -> bool {
+        self.replaced_by.is_some() && self.pending_overlap.is_none()
     }
 }
 
@@ -259,7 +269,10 @@ impl TryFrom<TokenRow> for Token {
                 subjects: policy.subjects,
             }),
             link_expires: time_or_none(settings.link_expires_ms),
+            activated: time_or_none(settings.activated_ms),
             replaced_by: uuid_or_none("token", &row.replaced_by)?,
+            pending_overlap: (settings.pending_overlap_ms != 0)
+                .then_some(Duration::from_millis(settings.pending_overlap_ms)),
             last_use: last_use(row.last_use),
         })
     }

@@ -6,7 +6,9 @@ use crate::control::promises::is_of_snapshot;
 use crate::control::rows::{decode, lookup, scan};
 use crate::control::{Publications, Publishing, ReadError, SharedTable};
 use bytes::Bytes;
-use lakeport_proto::control::{Promise, PromiseKind, PublicationRow, ReaderRow, ShareHistory};
+use lakeport_proto::control::{
+    ErasedChanges, Promise, PromiseKind, PublicationRow, ReaderRow, ShareHistory,
+};
 use lakeport_settings_core::SHARING_HISTORY_WINDOW;
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -205,10 +207,21 @@ impl ControlView {
         Ok(lookup(self.rows(), "reader", &row_key)?.unwrap_or_default())
     }
 
-    /// The keys of up to `max` publications and readers that are older than `before_ms` and no longer needed.
+    /// Returns what the erased files of a table held for one filter.
+    pub fn erased_changes(&self, id: &[u8]) -> Result<Option<ErasedChanges>, ReadError> {
+        lookup(self.rows(), "erased changes", &key::erased_changes(id))
+    }
+
+    /// Returns the ids of the records of erased changes that begin with `prefix`.
+    pub fn erased_changes_ids(&self, prefix: &[u8]) -> Result<Vec<Bytes>, ReadError> {
+        let rows = scan(self.rows(), &key::erased_changes(prefix), None, usize::MAX)?;
+        Ok(rows.into_iter().map(|(row_key, _)| row_key.slice(1..)).collect())
+    }
+
+    /// The keys of up to `max` publications, readers and records of erased changes that are older than `before_ms` and no longer needed.
     pub fn expired_history(&self, before_ms: u64, max: usize) -> Result<Vec<Bytes>, ReadError> {
         let mut expired = Vec::new();
-        for tag in [key::PUBLICATION, key::READER] {
+        for tag in [key::PUBLICATION, key::READER, key::ERASED_CHANGES] {
             let mut after = Bytes::new();
             while expired.len() < max {
                 let page = scan(self.rows(), &[tag], Some(&after), PAGE.min(max - expired.len()))?;
@@ -219,6 +232,10 @@ impl ControlView {
                 for (row_key, value) in page {
                     let is_expired = match tag {
                         key::READER => self.is_reader_expired(&row_key, value, before_ms)?,
+                        key::ERASED_CHANGES => {
+                            let row: ErasedChanges = decode("erased changes", &row_key, value)?;
+                            row.updated_ms < before_ms
+                        }
                         _ => self.is_publication_expired(&row_key, value, before_ms)?,
                     };
                     expired.extend(is_expired.then_some(row_key));

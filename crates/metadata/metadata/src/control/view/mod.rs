@@ -19,6 +19,7 @@ mod shared_views;
 mod sharing;
 mod site;
 mod staged_tables;
+mod table_states;
 mod tokens;
 mod verdicts;
 mod volumes;

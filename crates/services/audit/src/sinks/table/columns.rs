@@ -6,7 +6,7 @@ use arrow::array::{
     ArrayRef, Float64Array, Int64Array, RecordBatch, StringArray, TimestampMicrosecondArray,
 };
 use arrow::datatypes::{DataType, Field, Schema, TimeUnit};
-use lakeport_admin_api::{AuditRecord, ColumnExposure};
+use lakeport_admin_api::{AuditPurpose, AuditRecord, ColumnExposure};
 use lakeport_iceberg_format::{ColumnType, TableMetadata};
 use lakeport_table_write::{PartitionedWriter, WriteError, WriteSpec, WrittenFile};
 use parquet::arrow::PARQUET_FIELD_ID_META_KEY;
@@ -64,7 +64,7 @@ const COLUMNS: [(&str, Column); 30] = [
 ];
 
 /// Columns that tables of earlier releases get later, after any of their owner's. So they are found by name.
-const LATER_COLUMNS: [(&str, Column); 11] = [
+const LATER_COLUMNS: [(&str, Column); 17] = [
     ("source", Column::Text(|r| r.source.as_deref())),
     ("source_id", Column::Text(|r| r.source_id.as_deref())),
     ("revision", Column::Long(|r| r.revision)),
@@ -76,6 +76,12 @@ const LATER_COLUMNS: [(&str, Column); 11] = [
     ("masked_columns", Column::Json(|r| names(&r.masked_columns))),
     ("withheld_columns", Column::Json(|r| names(&r.withheld_columns))),
     ("other_columns", Column::Text(|r| r.other_columns.as_ref().map(ColumnExposure::as_str))),
+    ("purpose", Column::Text(|r| r.purpose.as_ref().map(AuditPurpose::as_str))),
+    ("token_description", Column::Text(|r| r.token_description.as_deref())),
+    ("files_listed", Column::Long(|r| r.files_listed)),
+    ("bytes_listed", Column::Long(|r| r.bytes_listed)),
+    ("rows_listed", Column::Long(|r| r.rows_listed)),
+    ("files_without_row_count", Column::Long(|r| r.files_without_row_count)),
 ];
 
 fn names(names: &[String]) -> Option<String> {

@@ -111,7 +111,10 @@ impl Shared {
         if refills.groups.is_empty() {
             if let Some(job) = refills.job.take() {
                 // The errors of earlier attempts no longer apply.
-                job.update(|view| view.message.clear());
+                job.update(|view| {
+                    view.message.clear();
+                    view.shards_left = 0;
+                });
                 job.end(JobState::Done, self.clock.wall());
             }
             return;
