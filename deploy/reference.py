@@ -1,10 +1,11 @@
-"""Generates the reference pages for the command line, the settings and the admin API from LAKEPORT_BIN.
+"""Generates the reference pages for the command line, the settings and the admin API, and the Python client's models, from LAKEPORT_BIN.
 
-With --check it only fails if a page is out of date.
+With --check it only fails if a file is out of date.
 """
 
 import os
 import re
+import runpy
 import subprocess
 import sys
 import tempfile
@@ -58,18 +59,23 @@ lakeport admin config reset here delta_sharing.presigned_url_expiry
 {rows}"""
 
 
+METHODS = ["get", "put", "post", "delete", "patch"]
+
+
 def schema_names(part: Any) -> str:
     return ", ".join(f"`{name}`" for name in re.findall(r"#/components/schemas/(\w+)", str(part)))
 
 
-def admin_page(store: Store) -> str:
-    document = signed_get(store, "/_lakeport/admin/v1/openapi.json", store.user, store.password).json()
+def admin_page(document: dict[str, Any]) -> str:
     rows = ""
-    for path, methods in document["paths"].items():
-        for method, route in methods.items():
+    for path, methods in sorted(document["paths"].items()):
+        if path.startswith("/plan/"):
+            continue
+        for method, route in sorted(methods.items(), key=lambda item: METHODS.index(item[0])):
             success = {code: response for code, response in route["responses"].items() if code.startswith("2")}
             permission = re.findall(r"`[^`]+`", route["description"])[0]
-            cells = f"`{method.upper()} {path}`", route["summary"], permission
+            plan = "yes" if method in document["paths"].get(f"/plan{path}", {}) else ""
+            cells = f"`{method.upper()} {path}`", route["summary"], permission, plan
             rows += f"| {' | '.join((*cells, schema_names(route.get('requestBody')), schema_names(success)))} |\n"
     return f"""# Admin API
 
@@ -77,20 +83,23 @@ def admin_page(store: Store) -> str:
 
 The API is JSON over HTTP under `/_lakeport/admin/v1`, on the same port as S3. Requests are signed with Signature Version 4
 (service `s3` or `lakeport`) and authorised by [policies](../guides/users-and-policies.md). Errors have the form
-`{{"error": {{"code", "message", "remedy", "diagnostics"}}}}`. The server's OpenAPI document defines every request and response
-type. Its schema `Diagnostic` lists the stable codes of errors, warnings and findings, with their parameters:
+`{{"error": {{"code", "message", "remedy", "diagnostics"}}}}`. The server's OpenAPI 3.1 document has the signing, headers, plans,
+error codes and body types of every route.
+Its schema `Diagnostic` lists the stable codes of errors, warnings and findings, with their parameters:
 
 ```sh
 curl --aws-sigv4 aws:amz:us-east-1:s3 --user minioadmin:minioadmin \\
   -H "x-amz-content-sha256: $(sha256sum </dev/null | cut -c1-64)" http://localhost:9000/_lakeport/admin/v1/openapi.json
 ```
 
-Newer servers may add response fields and enum values, so clients must accept unknown ones. Some requests need a second
-permission, such as attaching a policy to a user. A change can have a precondition, and can be planned without being made: see
+Newer servers may add response fields and enum values, so clients must accept unknown ones, and keep the unknown fields of a
+[declaration](sharing.md#declare-one-share-or-recipient) that they write back. Operation IDs and schema names are stable.
+Some requests need a second permission, such as attaching a policy to a user.
+A change can have a precondition, and can be planned without being made: see
 [Revisions and plans](revisions-and-plans.md).
 
-| Route | Description | Permission | Request | Response |
-| --- | --- | --- | --- | --- |
+| Route | Description | Permission | Plan | Request | Response |
+| --- | --- | --- | --- | --- | --- |
 {rows}"""
 
 
@@ -99,15 +108,17 @@ def main() -> None:
         store = Store(Path(home), n_drives=1)
         try:
             store.start()
-            pages = {"cli.md": cli_page(), "settings.md": settings_page(store), "admin-api.md": admin_page(store)}
+            document = signed_get(store, "/_lakeport/admin/v1/openapi.json", store.user, store.password).json()
+            pages = {"cli.md": cli_page(), "settings.md": settings_page(store), "admin-api.md": admin_page(document)}
         finally:
             store.close()
-    for name, text in pages.items():
-        page = ROOT / "docs/reference" / name
+    client = runpy.run_path(str(ROOT / "clients/python/generate.py"))
+    files = {ROOT / "docs/reference" / name: text for name, text in pages.items()} | {client["MODELS"]: client["models_source"](document)}
+    for file, text in files.items():
         if "--check" not in sys.argv:
-            page.write_text(text)
-        elif not page.exists() or page.read_text() != text:
-            sys.exit(f"docs/reference/{name} is out of date: run `make docs`")
+            file.write_text(text)
+        elif not file.exists() or file.read_text() != text:
+            sys.exit(f"{file.relative_to(ROOT)} is out of date: run `make docs`")
 
 
 if __name__ == "__main__":

@@ -79,10 +79,10 @@ def update(world: World, share: Share, request: Any) -> Any:
     return response
 
 
-def apply(world: World, share: Share, request: Any) -> Any:
-    """It outdates the views of both owners."""
+def declare(world: World, share: Share, method: str, path: str, request: Any) -> Any:
+    """Sends a declaration, which outdates the views of both owners."""
     before = load(world, share)
-    response = world.server.admin("POST", "/sharing/apply", request)
+    response = world.server.admin(method, path, request)
     note_edit(world, share, before, response)
     return response
 

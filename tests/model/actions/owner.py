@@ -79,13 +79,16 @@ def editing(world: World, share: Share, description: str, request: Any, *terms: 
     with world.step(f"{'apply: ' * ('config' in request)}{share.name}: {description}"):
         may_refuse, before = is_in_doubt(world, share, *terms), share.allowed(world.tables, world.documents, world.now)
         method, path = ("POST", "/sharing/apply") if "config" in request else ("PATCH", f"/shares/{share.name}")
+        if "config" in request and share.n_edits % 2:
+            world.note("sent as a PUT of the share")
+            method, path, request = "PUT", f"/shares/{share.name}", request["config"]["shares"][0]
         plan = owners.dry_run(world, method, path, request)
         if world.chance(0.1):
             world.note("only a dry run")
             world.epoch += 1
             yield False
             return
-        response = (owners.apply if "config" in request else owners.update)(world, share, request)
+        response = owners.update(world, share, request) if method == "PATCH" else owners.declare(world, share, method, path, request)
         if succeeded(plan) != succeeded(response):
             world.report("dry-run-differs", f"the dry run gave {describe(plan)}, and the command {describe(response)}")
         yield world.accepted(response, may_refuse)
