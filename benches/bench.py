@@ -43,7 +43,7 @@ def main():
                         "of `disks`: small-put, poll, copies, simultaneous, large-get, large-put, no-flash; "
                         "of `isolation`: files, damage, neighbours, filter-cpu; "
                         "of `breadth`: balancer, published, iceberg-load, stored-metadata, upserts, restricted, import, history, hints, "
-                        "files, vectors, manifests, wide, catalog")
+                        "files, vectors, manifests, wide, catalog, recipients")
     parser.add_argument("--scale", type=int, default=1, help="multiplies the sizes of the part `breadth` (default: %(default)s)")
     parser.add_argument("--seed", type=int, default=1, help="first seed of the section `damage` (default: %(default)s)")
     parser.add_argument("--old-binary", type=Path, help="an older lakeport, for the parts `older`, `commits`, `selective` and `isolation` to compare with")

@@ -14,12 +14,12 @@ SAYS = "the balancer, versions, generated metadata, restrictions, imports and th
 def run(context: Context) -> dict[str, Any]:
     # The harness reads this when it is imported.
     os.environ["LAKEPORT_BIN"] = str(context.options.binary.resolve())
-    from breadth import catalog, download, files, imports, manifests, site, upserts, versions, wide
+    from breadth import catalog, download, files, imports, manifests, recipients, site, upserts, versions, wide
 
     measures = {"published": versions.published, "iceberg-load": manifests.load, "stored-metadata": manifests.stored,
                 "upserts": upserts.measure, "restricted": files.restricted, "import": imports.measure, "history": versions.history,
                 "hints": versions.hints, "files": files.many, "vectors": files.vectors, "manifests": manifests.many, "wide": wide.measure,
-                "catalog": catalog.measure}
+                "catalog": catalog.measure, "recipients": recipients.measure}
     # Each section gets a new node.
     starts: dict[str, sections.Section] = {name: (partial(site.site), measure) for name, measure in measures.items()}
     outcome = sections.run(context, {"balancer": (download.start, download.measure)} | starts)
