@@ -5,6 +5,7 @@ import os
 import re
 import subprocess
 import sys
+import sysconfig
 import urllib.request
 from pathlib import Path
 
@@ -42,6 +43,10 @@ class Reader:
         self.env |= {"HOME": str(home), "PATH": f"{commands}:{Path(sys.executable).parent}:{os.environ['PATH']}"}
         # Root's record of its stores is outside HOME, and would outlive a temporary folder whose name is used again.
         self.env["XDG_STATE_HOME"] = str(home / "state")
+        # pip installs into this folder instead of the tests' environment, and builds with the backend that is pinned there.
+        (home / "lakeport").symlink_to(TUTORIAL.parents[2])
+        packages = sysconfig.get_path("purelib", vars={"base": str(home / "packages")})
+        self.env |= {"PIP_PREFIX": str(home / "packages"), "PIP_NO_BUILD_ISOLATION": "0", "PYTHONPATH": packages}
         self.folder = home / "folder"
         self.folder.mkdir()
 
