@@ -13,7 +13,7 @@ tests:
           - exp_labels: {job: lakeport, instance: n1, severity: critical}
             exp_annotations:
               summary: Node n1 does not respond to scrapes
-              runbook_url: docs/operations/runbooks.md#lakeportnodedown
+              runbook_url: file:///usr/share/doc/lakeport/docs/operations/runbooks.md#lakeportnodedown
 
   - interval: 1m
     input_series:
@@ -26,11 +26,14 @@ tests:
           - exp_labels: {instance: n1, severity: critical}
             exp_annotations:
               summary: Some data cannot be read or written through n1
-              runbook_url: docs/operations/runbooks.md#lakeportclusterunhealthy
+              runbook_url: file:///usr/share/doc/lakeport/docs/operations/runbooks.md#lakeportclusterunhealthy
 
   - interval: 1m
     input_series:
       - {series: 'lakeport_cluster_failures_tolerated{kind="drive",instance="n1"}', values: 2x4 0x200}
+      - {series: 'lakeport_cluster_drives{instance="n1"}', values: 4x205}
+      - {series: 'lakeport_cluster_failures_tolerated{kind="drive",job="one-drive"}', values: 0x205}
+      - {series: 'lakeport_cluster_drives{job="one-drive"}', values: 1x205}
     alert_rule_test:
       - {alertname: LakeportNoFailureMargin, eval_time: 4m}
       - alertname: LakeportNoFailureMargin
@@ -39,39 +42,39 @@ tests:
           - exp_labels: {severity: critical}
             exp_annotations:
               summary: The next drive failure makes data unreadable
-              runbook_url: docs/operations/runbooks.md#lakeportnofailuremargin
+              runbook_url: file:///usr/share/doc/lakeport/docs/operations/runbooks.md#lakeportnofailuremargin
 
   - interval: 1m
     input_series:
-      - {series: 'lakeport_drive_state{instance="n1",drive="d"}', values: 1x4 0x200}
+      - {series: 'lakeport_drive_state{instance="n1",drive="d",path="/mnt/d"}', values: 1x4 0x200}
     alert_rule_test:
       - {alertname: LakeportDriveFailed, eval_time: 4m}
       - alertname: LakeportDriveFailed
         eval_time: 30m
         exp_alerts:
-          - exp_labels: {instance: n1, drive: d, severity: warning}
+          - exp_labels: {instance: n1, drive: d, path: /mnt/d, severity: warning}
             exp_annotations:
-              summary: Drive d of n1 has failed
-              runbook_url: docs/operations/runbooks.md#lakeportdrivefailed
+              summary: Drive /mnt/d of n1 has failed or is not mounted
+              runbook_url: file:///usr/share/doc/lakeport/docs/operations/runbooks.md#lakeportdrivefailed
 
   - interval: 1m
     input_series:
-      - {series: 'lakeport_drive_free_bytes{instance="n1",drive="d"}', values: 50x4 5x200}
-      - {series: 'lakeport_drive_used_bytes{instance="n1",drive="d"}', values: 50x4 95x200}
+      - {series: 'lakeport_drive_free_bytes{instance="n1",drive="d",path="/mnt/d"}', values: 50x4 5x200}
+      - {series: 'lakeport_drive_used_bytes{instance="n1",drive="d",path="/mnt/d"}', values: 50x4 95x200}
     alert_rule_test:
       - {alertname: LakeportDriveNearlyFull, eval_time: 4m}
       - alertname: LakeportDriveNearlyFull
         eval_time: 30m
         exp_alerts:
-          - exp_labels: {instance: n1, drive: d, severity: warning}
+          - exp_labels: {instance: n1, drive: d, path: /mnt/d, severity: warning}
             exp_annotations:
-              summary: Drive d of n1 has less than 10 % free
-              runbook_url: docs/operations/runbooks.md#lakeportdrivenearlyfull
+              summary: Drive /mnt/d of n1 has less than 10 % free
+              runbook_url: file:///usr/share/doc/lakeport/docs/operations/runbooks.md#lakeportdrivenearlyfull
 
   - interval: 1m
     input_series:
       - {series: 'lakeport_kv_mirror_live_copies{instance="n1"}', values: 3x4 2x200}
-      - {series: 'lakeport_kv_mirror_lost_copies_total{instance="n1"}', values: _x5 1x200}
+      - {series: 'lakeport_kv_mirror_needed_copies{instance="n1"}', values: 3x205}
     alert_rule_test:
       - {alertname: LakeportMetadataCopyLost, eval_time: 4m}
       - alertname: LakeportMetadataCopyLost
@@ -80,20 +83,20 @@ tests:
           - exp_labels: {instance: n1, severity: warning}
             exp_annotations:
               summary: n1 has lost a copy of its metadata
-              runbook_url: docs/operations/runbooks.md#lakeportmetadatacopylost
+              runbook_url: file:///usr/share/doc/lakeport/docs/operations/runbooks.md#lakeportmetadatacopylost
 
   - interval: 1m
     input_series:
-      - {series: 'lakeport_heal_objects_total{instance="n1",result="lost"}', values: _x5 1x200}
+      - {series: 'lakeport_heal_lost_groups{instance="n1"}', values: 0x4 1x200}
     alert_rule_test:
       - {alertname: LakeportObjectsLost, eval_time: 4m}
       - alertname: LakeportObjectsLost
         eval_time: 30m
         exp_alerts:
-          - exp_labels: {instance: n1, result: lost, severity: critical}
+          - exp_labels: {severity: critical}
             exp_annotations:
-              summary: Heal on n1 found objects that parity cannot rebuild
-              runbook_url: docs/operations/runbooks.md#lakeportobjectslost
+              summary: Some objects have lost more shards than parity can rebuild
+              runbook_url: file:///usr/share/doc/lakeport/docs/operations/runbooks.md#lakeportobjectslost
 
   - interval: 1m
     input_series:
@@ -106,7 +109,7 @@ tests:
           - exp_labels: {instance: n1, severity: critical}
             exp_annotations:
               summary: n1 has refused writes for lack of drives
-              runbook_url: docs/operations/runbooks.md#lakeportwritesrefused
+              runbook_url: file:///usr/share/doc/lakeport/docs/operations/runbooks.md#lakeportwritesrefused
 
   - interval: 1m
     input_series:
@@ -116,10 +119,10 @@ tests:
       - alertname: LakeportDrainStuck
         eval_time: 70m
         exp_alerts:
-          - exp_labels: {instance: n1, severity: warning}
+          - exp_labels: {severity: warning}
             exp_annotations:
               summary: A drain cannot finish
-              runbook_url: docs/operations/runbooks.md#lakeportdrainstuck
+              runbook_url: file:///usr/share/doc/lakeport/docs/operations/runbooks.md#lakeportdrainstuck
 
   - interval: 1m
     input_series:
@@ -132,7 +135,7 @@ tests:
           - exp_labels: {severity: warning}
             exp_annotations:
               summary: The last metadata backup is more than two days old
-              runbook_url: docs/operations/runbooks.md#lakeportbackupold
+              runbook_url: file:///usr/share/doc/lakeport/docs/operations/runbooks.md#lakeportbackupold
 
   - interval: 1m
     input_series:
@@ -146,7 +149,7 @@ tests:
           - exp_labels: {severity: critical, instance: n1}
             exp_annotations:
               summary: n1 lacks a master key that encrypted objects need
-              runbook_url: docs/operations/runbooks.md#lakeportmasterkeymissing
+              runbook_url: file:///usr/share/doc/lakeport/docs/operations/runbooks.md#lakeportmasterkeymissing
       - {alertname: LakeportKmsUnavailable, eval_time: 4m}
       - alertname: LakeportKmsUnavailable
         eval_time: 10m
@@ -154,7 +157,7 @@ tests:
           - exp_labels: {severity: critical, instance: n1}
             exp_annotations:
               summary: n1 cannot use its KMS
-              runbook_url: docs/operations/runbooks.md#lakeportkmsunavailable
+              runbook_url: file:///usr/share/doc/lakeport/docs/operations/runbooks.md#lakeportkmsunavailable
 
   - interval: 1m
     input_series:
@@ -167,7 +170,7 @@ tests:
           - exp_labels: {instance: n1, sink: webhook, severity: warning}
             exp_annotations:
               summary: n1 has dropped audit records for the sink webhook
-              runbook_url: docs/operations/runbooks.md#lakeportauditrecordsdropped
+              runbook_url: file:///usr/share/doc/lakeport/docs/operations/runbooks.md#lakeportauditrecordsdropped
 
   - interval: 1m
     input_series:
@@ -181,7 +184,7 @@ tests:
           - exp_labels: {share: s, severity: critical}
             exp_annotations:
               summary: More than 1 % of the requests to share s fail
-              runbook_url: docs/operations/runbooks.md#lakeportshareerrors
+              runbook_url: file:///usr/share/doc/lakeport/docs/operations/runbooks.md#lakeportshareerrors
 
   - interval: 1m
     input_series:
@@ -196,7 +199,7 @@ tests:
           - exp_labels: {share: s, severity: warning}
             exp_annotations:
               summary: Queries of share s take more than 5 s at the 95th percentile
-              runbook_url: docs/operations/runbooks.md#lakeportshareslow
+              runbook_url: file:///usr/share/doc/lakeport/docs/operations/runbooks.md#lakeportshareslow
 
   - interval: 1m
     input_series:
@@ -209,7 +212,7 @@ tests:
           - exp_labels: {severity: info}
             exp_annotations:
               summary: Tokens of recipients expire soon
-              runbook_url: docs/operations/runbooks.md#lakeporttokensexpiring
+              runbook_url: file:///usr/share/doc/lakeport/docs/operations/runbooks.md#lakeporttokensexpiring
 
   - interval: 1m
     input_series:
@@ -223,7 +226,7 @@ tests:
           - exp_labels: {severity: warning}
             exp_annotations:
               summary: S3 requests fail with server errors
-              runbook_url: docs/operations/runbooks.md#lakeports3errors
+              runbook_url: file:///usr/share/doc/lakeport/docs/operations/runbooks.md#lakeports3errors
 
   - interval: 1m
     input_series:
@@ -238,7 +241,7 @@ tests:
           - exp_labels: {instance: n1, severity: warning}
             exp_annotations:
               summary: The metadata drives of n1 are slow
-              runbook_url: docs/operations/runbooks.md#lakeportmetadataslow
+              runbook_url: file:///usr/share/doc/lakeport/docs/operations/runbooks.md#lakeportmetadataslow
 
   - interval: 1m
     input_series:
@@ -252,7 +255,7 @@ tests:
           - exp_labels: {instance: n1, severity: warning}
             exp_annotations:
               summary: n1 is overloaded and refuses requests
-              runbook_url: docs/operations/runbooks.md#lakeportoverloaded
+              runbook_url: file:///usr/share/doc/lakeport/docs/operations/runbooks.md#lakeportoverloaded
 
   - interval: 1m
     input_series:
@@ -266,7 +269,7 @@ tests:
           - exp_labels: {instance: n1, severity: warning}
             exp_annotations:
               summary: n1 is running out of connections or file descriptors
-              runbook_url: docs/operations/runbooks.md#lakeportnearlimit
+              runbook_url: file:///usr/share/doc/lakeport/docs/operations/runbooks.md#lakeportnearlimit
 
   - interval: 1m
     input_series:
@@ -279,7 +282,7 @@ tests:
           - exp_labels: {instance: n1, severity: warning}
             exp_annotations:
               summary: The TLS certificate of n1 expires within two weeks
-              runbook_url: docs/operations/runbooks.md#lakeportcertificateexpiring
+              runbook_url: file:///usr/share/doc/lakeport/docs/operations/runbooks.md#lakeportcertificateexpiring
 
   - interval: 1m
     input_series:
@@ -293,7 +296,7 @@ tests:
           - exp_labels: {instance: n1, severity: warning}
             exp_annotations:
               summary: The clock of n1 is in doubt, so expiry and cleanup are paused
-              runbook_url: docs/operations/runbooks.md#lakeportclockpaused
+              runbook_url: file:///usr/share/doc/lakeport/docs/operations/runbooks.md#lakeportclockpaused
 
   - interval: 1m
     input_series:
@@ -307,7 +310,7 @@ tests:
           - exp_labels: {instance: n1, name: backups, severity: warning}
             exp_annotations:
               summary: The background job backups of n1 does not complete its work
-              runbook_url: docs/operations/runbooks.md#lakeportjobfailing
+              runbook_url: file:///usr/share/doc/lakeport/docs/operations/runbooks.md#lakeportjobfailing
 
   - interval: 1m
     input_series:
@@ -320,7 +323,7 @@ tests:
           - exp_labels: {instance: n1, name: backups, severity: warning}
             exp_annotations:
               summary: The background job backups of n1 crashed and was restarted
-              runbook_url: docs/operations/runbooks.md#lakeportjobrestarted
+              runbook_url: file:///usr/share/doc/lakeport/docs/operations/runbooks.md#lakeportjobrestarted
       - {alertname: LakeportJobRestarted, eval_time: 2h}
 
   - interval: 1m
@@ -333,8 +336,8 @@ tests:
         exp_alerts:
           - exp_labels: {replica: a, severity: warning}
             exp_annotations:
-              summary: A replica is more than five minutes behind, or unreachable
-              runbook_url: docs/operations/runbooks.md#lakeportreplicationbehind
+              summary: Replica a is more than five minutes behind, or unreachable
+              runbook_url: file:///usr/share/doc/lakeport/docs/operations/runbooks.md#lakeportreplicationbehind
 
   - interval: 1m
     input_series:
@@ -347,7 +350,7 @@ tests:
           - exp_labels: {replica: a, severity: critical}
             exp_annotations:
               summary: A replica is stopped, because it has changes that its primary has lost
-              runbook_url: docs/operations/runbooks.md#lakeportreplicadiverged
+              runbook_url: file:///usr/share/doc/lakeport/docs/operations/runbooks.md#lakeportreplicadiverged
 
   - interval: 1m
     input_series:
@@ -360,7 +363,7 @@ tests:
           - exp_labels: {severity: warning}
             exp_annotations:
               summary: A standby or fenced store refuses recipients
-              runbook_url: docs/operations/runbooks.md#lakeportstandbystale
+              runbook_url: file:///usr/share/doc/lakeport/docs/operations/runbooks.md#lakeportstandbystale
 
   - interval: 1m
     input_series:
@@ -372,8 +375,8 @@ tests:
         exp_alerts:
           - exp_labels: {webhook: a, severity: warning}
             exp_annotations:
-              summary: A webhook accepts no events
-              runbook_url: docs/operations/runbooks.md#lakeportwebhookfailing
+              summary: The event target a accepts no events
+              runbook_url: file:///usr/share/doc/lakeport/docs/operations/runbooks.md#lakeportwebhookfailing
 
   - interval: 1m
     input_series:
@@ -387,7 +390,7 @@ tests:
           - exp_labels: {severity: warning}
             exp_annotations:
               summary: An Iceberg table has used half of a limit at which commits or reads fail
-              runbook_url: docs/operations/runbooks.md#lakeporttablenearlimit
+              runbook_url: file:///usr/share/doc/lakeport/docs/operations/runbooks.md#lakeporttablenearlimit
 
   - interval: 1m
     input_series:
@@ -400,7 +403,7 @@ tests:
           - exp_labels: {severity: warning}
             exp_annotations:
               summary: The TLS certificate that recipients see expires within two weeks
-              runbook_url: docs/operations/runbooks.md#lakeportpubliccertificateexpiring
+              runbook_url: file:///usr/share/doc/lakeport/docs/operations/runbooks.md#lakeportpubliccertificateexpiring
 
   - interval: 1m
     input_series:
@@ -413,7 +416,7 @@ tests:
           - exp_labels: {severity: warning}
             exp_annotations:
               summary: No node can fetch the TLS certificate of the sharing endpoint
-              runbook_url: docs/operations/runbooks.md#lakeportpubliccertificateunchecked
+              runbook_url: file:///usr/share/doc/lakeport/docs/operations/runbooks.md#lakeportpubliccertificateunchecked
 
   - interval: 1m
     input_series:
@@ -424,15 +427,16 @@ tests:
       - alertname: LakeportPublicListenerFull
         eval_time: 30m
         exp_alerts:
-          - exp_labels: {severity: warning}
+          - exp_labels: {instance: n1, severity: warning}
             exp_annotations:
-              summary: A public listener is running out of connections
-              runbook_url: docs/operations/runbooks.md#lakeportpubliclistenerfull
+              summary: The public listener of n1 is running out of connections
+              runbook_url: file:///usr/share/doc/lakeport/docs/operations/runbooks.md#lakeportpubliclistenerfull
 
   - interval: 1m
     input_series:
       - {series: 'lakeport_drive_free_bytes{job="l",instance="n1",drive="d"}', values: 50x10 15x200}
       - {series: 'lakeport_drive_used_bytes{job="l",instance="n1",drive="d"}', values: 50x10 85x200}
+      - {series: 'lakeport_cluster_free_bytes{job="l",instance="n1"}', values: 50x10 15x200}
       - {series: 'lakeport_space_bytes{job="l",instance="n1",holder="objects"}', values: 50x210}
       - {series: 'lakeport_space_bytes{job="l",instance="n1",holder="streams"}', values: 30x210}
       - {series: 'lakeport_space_bytes{job="l",instance="n1",holder="garbage"}', values: 5x210}
@@ -444,4 +448,75 @@ tests:
           - exp_labels: {job: l, holder: streams, severity: warning}
             exp_annotations:
               summary: A drive has less than 20 % free, and the largest holder of hidden bytes is streams
-              runbook_url: docs/operations/runbooks.md#lakeportdeleteddatafillsdrives
+              runbook_url: file:///usr/share/doc/lakeport/docs/operations/runbooks.md#lakeportdeleteddatafillsdrives
+
+  - interval: 1m
+    input_series:
+      - {series: 'up{job="l",instance="n1"}', values: 1x205}
+      - {series: 'lakeport_cluster_nodes{job="l",instance="n1"}', values: 1x4 2x200}
+    alert_rule_test:
+      - {alertname: LakeportNodeNotScraped, eval_time: 4m}
+      - alertname: LakeportNodeNotScraped
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {job: l, severity: warning}
+            exp_annotations:
+              summary: The cluster has a node that Prometheus does not scrape, so its alerts cannot fire
+              runbook_url: file:///usr/share/doc/lakeport/docs/operations/runbooks.md#lakeportnodenotscraped
+
+  - interval: 1m
+    input_series:
+      - {series: 'lakeport_backup_failed{instance="n1"}', values: 0x4 1x200}
+    alert_rule_test:
+      - {alertname: LakeportBackupFailed, eval_time: 4m}
+      - alertname: LakeportBackupFailed
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations:
+              summary: The latest metadata backup has failed
+              runbook_url: file:///usr/share/doc/lakeport/docs/operations/runbooks.md#lakeportbackupfailed
+
+  - interval: 1m
+    input_series:
+      - {series: 'lakeport_share_tables{instance="n1",share="s",state="closed"}', values: _x5 1x200}
+    alert_rule_test:
+      - {alertname: LakeportSharedTableClosed, eval_time: 4m}
+      - alertname: LakeportSharedTableClosed
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {share: s, severity: critical}
+            exp_annotations:
+              summary: Recipients of share s are refused a table
+              runbook_url: file:///usr/share/doc/lakeport/docs/operations/runbooks.md#lakeportsharedtableclosed
+
+  - interval: 1m
+    input_series:
+      - {series: 'lakeport_share_tables{instance="n1",share="s",state="stale"}', values: _x5 1x200}
+    alert_rule_test:
+      - {alertname: LakeportSharedTableStale, eval_time: 4m}
+      - alertname: LakeportSharedTableStale
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {share: s, severity: warning}
+            exp_annotations:
+              summary: Recipients of share s get an outdated table
+              runbook_url: file:///usr/share/doc/lakeport/docs/operations/runbooks.md#lakeportsharedtablestale
+
+  - interval: 1m
+    input_series:
+      - {series: 'lakeport_share_requests_total{share="s",kind="query",outcome="server_error"}', values: _x5 3x200}
+      - {series: 'lakeport_share_requests_total{share="s",kind="query",outcome="success"}', values: 7x205}
+      - {series: 'lakeport_share_requests_total{share="busy",kind="query",outcome="server_error"}', values: 0+3x205}
+      - {series: 'lakeport_share_requests_total{share="busy",kind="query",outcome="success"}', values: 0+100x205}
+      - {series: 'lakeport_share_requests_total{share="once",kind="query",outcome="server_error"}', values: _x5 1x200}
+    alert_rule_test:
+      - {alertname: LakeportShareFailing, eval_time: 4m}
+      - alertname: LakeportShareFailing
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {share: s, kind: query, severity: critical}
+            exp_annotations:
+              summary: More than a quarter of the query requests to share s fail
+              runbook_url: file:///usr/share/doc/lakeport/docs/operations/runbooks.md#lakeportsharefailing
+      - {alertname: LakeportShareFailing, eval_time: 7m}

@@ -216,7 +216,7 @@ def test_a_drive_that_was_added_is_found_after_a_restart(make_store):
     new.mkdir()
     added = store.cli_json("admin", "drive", "add", "it", "1", str(new))[0]["id"]
     store.restart()
-    wait_for(lambda: f'lakeport_drive_state{{drive="{added}"}} 1' in store.get("/_lakeport/metrics")[1], "it is open", 30)
+    wait_for(lambda: f'lakeport_drive_state{{drive="{added}",path="{new}"}} 1' in store.get("/_lakeport/metrics")[1], "it is open", 30)
 
 
 def copy_drive(original, copy):

@@ -1,10 +1,8 @@
 """A real Prometheus scrapes four nodes with the configuration, rules and dashboards that we ship."""
 
 import json
-import math
 import re
 import subprocess
-from contextlib import contextmanager
 from pathlib import Path
 
 import delta_sharing
@@ -13,9 +11,10 @@ import pytest
 import requests
 import yaml
 from deltalake import write_deltalake
+from harness import prometheus
 from harness.programs import PROGRAMS
 from harness.selection import LONG
-from harness.store import free_port, wait_for
+from harness.store import wait_for
 
 ROOT = Path(__file__).parents[2]
 MONITORING = ROOT / "deploy/monitoring"
@@ -44,7 +43,8 @@ def test_every_rule_has_a_test_and_a_runbook():
     promtool("test", "rules", "alerts_test.yml", cwd=MONITORING)
     tested, metrics = (MONITORING / "alerts_test.yml").read_text(), (ROOT / "docs/operations/metrics.md").read_text()
     for rule in yaml.safe_load((MONITORING / "alerts.yml").read_text())["groups"][0]["rules"]:
-        page, anchor = rule["annotations"]["runbook_url"].split("#")
+        page, anchor = re.fullmatch(r'.*"file:///usr/share/doc/lakeport/(.+)" }}#(\w+)', rule["annotations"]["runbook_url"]).groups()
+        assert anchor == rule["alert"].lower()
         assert f"alertname: {rule['alert']}\n" in tested and f"\n## {anchor}\n" in (ROOT / page).read_text().lower()
     for file in [MONITORING / "alerts.yml", *MONITORING.glob("dashboards/*.json")]:
         for name in re.findall(r"\b(?:lakeport|process)_\w+", file.read_text()):
@@ -102,28 +102,6 @@ def test_shares_and_buckets_are_counted_within_the_limit(make_store):
     assert re.findall(r"# HELP (\w+) \S", text) == re.findall(r"# TYPE (\w+)", text)
 
 
-@contextmanager
-def prometheus(home, configuration):
-    """Yields a function that returns the results of a query."""
-    (home / "prometheus.yml").write_text(yaml.safe_dump(configuration))
-    address = f"127.0.0.1:{free_port()}"
-    command = [PROGRAMS / "prometheus", "--config.file=prometheus.yml", "--storage.tsdb.path=tsdb", f"--web.listen-address={address}"]
-
-    def query(expression):
-        try:
-            response = requests.get(f"http://{address}/api/v1/query", {"query": expression}, timeout=60)
-        except requests.ConnectionError:
-            return []
-        assert response.status_code in (200, 503), (expression, response.text)
-        return [one for one in response.json()["data"]["result"] if not math.isnan(float(one["value"][1]))] if response.ok else []
-
-    with open(home / "prometheus.log", "w") as log, subprocess.Popen(command, cwd=home, stderr=log) as process:
-        try:
-            yield query
-        finally:
-            process.kill()
-
-
 def dashboard_queries():
     for file in sorted(MONITORING.glob("dashboards/*.json")):
         for panel in json.loads(file.read_text())["panels"]:
@@ -132,16 +110,12 @@ def dashboard_queries():
 
 
 @needs_prometheus
-def test_dashboards_have_data_and_a_killed_node_fires_its_alert(make_cluster, tmp_path):
+def test_dashboards_have_data_and_a_killed_node_fires_its_alert(make_cluster):
     nodes = make_cluster(n_nodes=4, n_drives=1).start().nodes
     first, victim = nodes[0], nodes[-1]
     [table] = share(first, "sales")
-    configuration = yaml.safe_load(first.cli("admin", "prometheus", "generate", "it").stdout)
-    configuration["scrape_configs"][0]["scrape_interval"] = "1s"
-    rules = (MONITORING / "alerts.yml").read_text()
-    (tmp_path / "alerts.yml").write_text(rules if LONG else rules.replace("for: 1m", "for: 1s"))
-    configuration |= {"global": {"evaluation_interval": "1s"}, "rule_files": ["alerts.yml"]}
-    with prometheus(tmp_path, configuration) as query:
+    with prometheus.watch(first, is_scaled=not LONG) as server:
+        query = server.query
         empty = set(dashboard_queries())
 
         def all_have_data():
@@ -159,4 +133,4 @@ def test_dashboards_have_data_and_a_killed_node_fires_its_alert(make_cluster, tm
         promtool("check", "metrics", input=first.get("/_lakeport/metrics")[1])
         victim.kill()
         alert = f'ALERTS{{alertname="LakeportNodeDown",alertstate="firing",instance="127.0.0.1:{victim.port}"}}'
-        wait_for(lambda: query(alert), "the alert fires", 120)
+        wait_for(lambda: query(alert), "the alert fires within a minute", 60)

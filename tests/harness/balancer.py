@@ -75,7 +75,7 @@ class Authority:
     def openssl(self, *args):
         subprocess.run(["openssl", *args], cwd=self.home, check=True, capture_output=True)
 
-    def issue(self, certs, names=()):
+    def issue(self, certs, names=(), days=2):
         """Puts a new pair into `certs` as an operator's tool would: by renaming. It is valid for loopback, and for `names`."""
         self.n += 1
         more = "".join(f",DNS:{name}" for name in names)
@@ -83,7 +83,7 @@ class Authority:
         self.openssl("req", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-keyout", "new.key",
                      "-out", "new.csr", "-subj", f"/CN=server {self.n}")
         self.openssl("x509", "-req", "-in", "new.csr", "-CA", "ca.crt", "-CAkey", "ca.key", "-set_serial", str(self.n),
-                     "-days", "2", "-extfile", "ext", "-out", "new.crt")
+                     "-days", str(days), "-extfile", "ext", "-out", "new.crt")
         certs.mkdir(exist_ok=True)
         (self.home / "new.key").rename(certs / "private.key")
         (self.home / "new.crt").rename(certs / "public.crt")
