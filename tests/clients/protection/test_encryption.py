@@ -114,8 +114,8 @@ def test_no_drive_has_plaintext_and_recipients_notice_nothing(own_store):
     store.terminate()
     assert all(files_with(store, f"control-marker-{size}-") for size in (100, 30_000, 3 << 20))
     assert files_with(store, MARKER) == []
-    # Only the audit log names the columns that were read.
-    assert all(b"/lakeport/audit/" in path for path in files_with(store, column))
+    # Only the audit log and the states of shared tables name columns. No stored object does.
+    assert [path for path in files_with(store, column) if b"/lakeport/audit/" not in path and b"/lakeport/meta/" not in path] == []
     (key_file,) = (store.home / "state/lakeport/keys").iterdir()
     secret = key_file.read_text().split()[-1]
     assert key_file.stat().st_mode & 0o077 == 0 and files_with(store, secret) == [] and secret not in store.log()
