@@ -37,7 +37,7 @@ def statuses(endpoint: str, path: str, held: dict[str, Any]) -> dict[str, int]:
         key, scope = Credentials(*held[name]), ("s3", "us-east-1")
         for signer in (S3SigV4Auth(key, *scope), S3SigV4QueryAuth(key, *scope), HmacV1Auth(key), HmacV1QueryAuth(key)):
             signer.add_auth(request := AWSRequest("GET", f"{endpoint}/{path}"))
-            headers = {} if "?" in request.url else dict(request.headers)
+            headers = {} if "?" in str(request.url) else dict(request.headers)
             found[f"{name}, {type(signer).__name__}"] = requests.get(request.url, headers=headers, timeout=60)
         for route in ("/", "/_lakeport/admin/v1/users", "/_iceberg/v1/warehouses", "/_lakeport/metrics"):
             found[f"{name}, {route}"] = signed("GET", endpoint + route, held[name])

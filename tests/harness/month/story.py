@@ -17,6 +17,8 @@ from harness.month.owner import SCHEMA, SHARE, WAREHOUSE
 from harness.store import wait_for
 
 ALERT_WITHIN_S = 60
+# A change of a share or token is in effect on every node within this time.
+IN_EFFECT_S = 1
 NOTICE = "orders has the new column channel"
 # The first day has the onboarding. Each customer reads `contacts` on one day of the week, and after each change of it.
 FULL_MONTH = {
@@ -179,6 +181,7 @@ class Month:
         program, *words = shlex.split(state.conditions[0].remedies[0].command.replace("ALIAS", self.site.alias))
         assert program == "lakeport"
         self.site.cli(*words)
+        time.sleep(IN_EFFECT_S)
         self.load_contacts(self.active)
         self.ordinary_day()
         self.site.prometheus.wait_silent("LakeportSharedTableClosed", ALERT_WITHIN_S)
@@ -188,6 +191,7 @@ class Month:
         self.link = self.owner.rotate_by_link(self.rotating, "1s")
         leaked = self.customers.profile(self.leaving)
         self.customers.install(self.leaving, self.owner.rotate_at_once(self.leaving))
+        time.sleep(IN_EFFECT_S)
         assert self.customers.status(leaked)[0] == 401
         self.ordinary_day()
 

@@ -503,7 +503,8 @@ def erase_another_tenants_row(line: Pipeline) -> None:
 
     Under a filter by tenant, it must make none reload. A cleanup may have removed a stream's last batch.
     """
-    world, outcomes = line.world, {}
+    world = line.world
+    outcomes: dict[str, str] = {}
     world.require(line.mode == "immediate" and not line.was_cleaned_up)
     line.drain()
     append(line)
