@@ -89,4 +89,6 @@ class Owner:
         return len(self.lake.shares.preview(SHARE, SCHEMA, "orders", recipient=customer).rows)
 
     def usage(self, since: date) -> tuple[models.Usage, str]:
-        return self.lake.usage.report(since=since), self.lake.usage.export(since=since, interval="day", by_table=True).csv
+        """Only the month's share counts, since setting up the deployment shares a table too."""
+        usage = self.lake.usage
+        return usage.report(share=SHARE, since=since), usage.export(share=SHARE, since=since, interval="day", by_table=True).csv
