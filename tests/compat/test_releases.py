@@ -148,8 +148,9 @@ def test_pending_events_are_delivered_and_new_ones_follow(store, recorded):
     s3, key = store.s3(), {"Bucket": "split", "Key": "z/deleted.csv"}
     with distributed.receiving(store) as receiver:
         pending = release.expected(recorded, "events")
-        # Discovery updates this share once after the upgrade, to record its removed table.
-        assert [line for line in distributed.events(store, receiver) if line in pending or " share=discovered " not in line] == pending
+        # After the upgrade, discovery records the removed table of one share, and the first pass over all shares those that are not open.
+        later = " share=discovered ", *(f"Share:TableStateChanged .* share={share} " for share in ("masked", "withheld"))
+        assert [line for line in distributed.events(store, receiver) if line in pending or not re.search("|".join(later), line)] == pending
         s3.delete_object(**key, VersionId=s3.put_object(**key)["VersionId"])
         lines = [line for line in distributed.events(store, receiver) if "split/z/deleted.csv" in line]
     assert [line.split()[2] for line in lines] == ["ObjectCreated:Put", "ObjectRemoved:Delete"] * 2
