@@ -68,13 +68,13 @@ open_enum! {
 open_enum! {
     /// Why a request does not count as a recipient's query.
     AuditPurpose {
-        /// The owner's `share doctor` made it. It is no usage.
+        /// The owner's `share doctor` made the request, which is no usage.
         Doctor = "doctor",
-        /// It asked for a preview. It is no usage.
+        /// The request asked for a preview, which is no usage.
         Preview = "preview",
-        /// It submitted or polled an asynchronous query, and got no files.
+        /// The request submitted or polled an asynchronous query, and got no files.
         Pending = "pending",
-        /// It got a page after the first, whose files count.
+        /// The request got a page after the first, whose files count.
         NextPage = "nextPage",
     }
 }

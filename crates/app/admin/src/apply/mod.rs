@@ -83,7 +83,7 @@ fn refuse_blank_keys(body: &[u8]) -> Result<(), AdminError> {
         .map_err(|error| AdminError::invalid(format!("invalid request body: {error}")))
 }
 
-/// What a request declares.
+/// The shares and recipients that a request declares.
 #[derive(Clone, Copy)]
 enum Wanted<'a> {
     Configuration(&'a ApplyRequest),

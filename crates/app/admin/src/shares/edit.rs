@@ -654,7 +654,9 @@ impl<'a> Edit<'a> {
     pub(crate) async fn commit(mut self, based_on: Option<u64>) -> Result<Report, AdminError> {
         Box::pin(self.prepare_rules()).await?;
         // This comes before the proposal, because one that ends in an error may have been applied too.
-        if self.protects_files() && self.view.map()?.is_some_and(|map| map.nodes.len() > 1) {
+        // No node may refuse a table after the response has called it open.
+        let needs_all_nodes = self.protects_files() || !self.reopened.is_empty();
+        if needs_all_nodes && self.view.map()?.is_some_and(|map| map.nodes.len() > 1) {
             crate::request::wait_for_cluster_at_end();
         }
         self.admin.propose(self.command(based_on), &self.name).await?;

@@ -49,7 +49,7 @@ pub(super) fn check_placement(map: &ClusterMap, target: Target) -> Result<Vec<Mo
     Ok(moves)
 }
 
-/// What an operator can do about a drive that is down.
+/// The remedy for a drive that is down.
 pub fn replacement_advice(drive: DriveId) -> String {
     format!(
         "bring it back, or mount an empty drive at its path and run `lakeport admin drive replace ALIAS {drive}`"

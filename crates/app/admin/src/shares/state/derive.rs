@@ -103,7 +103,7 @@ impl Condition {
 pub(super) struct Derived {
     /// The gravest first.
     pub(super) conditions: Vec<Condition>,
-    /// What is to be recorded. `None` if the table can't be read now, so that its state is unknown.
+    /// The row to record. `None` if the table can't be read now, so that its state is unknown.
     pub(super) row: Option<TableStateRow>,
     pub(super) served: Option<Served>,
     pub(super) refusals: Arc<Vec<Refusal>>,

@@ -36,7 +36,7 @@ const TABLE_TIME_MAX: Duration = Duration::from_secs(10);
 const PAGE: usize = 128;
 const TABLES_AT_ONCE: usize = 8;
 
-/// What a table's state was last derived from.
+/// The inputs from which a table's state was last derived.
 struct Seen {
     /// See [`basis_of`].
     basis: u64,

@@ -18,7 +18,7 @@ use std::sync::Arc;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Repair {
     pub(crate) options: TableOptionsView,
-    /// What it does, such as "mask 'mobile' like 'phone'".
+    /// The steps of the repair, such as "mask 'mobile' like 'phone'".
     pub(super) steps: Vec<String>,
 }
 

@@ -37,7 +37,7 @@ fn key_of(schema: &str, name: &str) -> Key {
     (fold_name(schema), fold_name(name))
 }
 
-/// What a response is about.
+/// The tables that a response describes.
 #[derive(Clone, Copy)]
 pub(crate) enum Scope<'a> {
     /// The whole share, for a caller who may know some of its recipients.
