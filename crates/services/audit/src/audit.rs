@@ -275,6 +275,7 @@ impl Audit {
                     let now_ms = self.cluster_time_ms().unwrap_or(0);
                     let is_archived = self.archived_requests();
                     journal.trim(self.limits(), &self.sinks(), now_ms, is_archived).await;
+                    journal.expire_gaps(self.limits(), now_ms, &self.kept_gaps());
                 }
                 if tick % TICKS_PER_SYNC == 0 {
                     journal.sync(Stream::Requests).await;

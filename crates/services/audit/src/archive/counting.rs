@@ -40,6 +40,12 @@ impl Audit {
         }
     }
 
+    /// The journal's gaps that this node's ledger is known to have.
+    pub(crate) fn kept_gaps(&self) -> Vec<Gap> {
+        let own = self.0.archive.own.lock();
+        own.as_ref().and_then(|own| own.usage.gaps.clone()).unwrap_or_default()
+    }
+
     /// Has these segments uploaded now, and returns those that the archive still lacks after a bounded wait.
     pub(crate) async fn archive_now(&self, mut segments: Vec<Segment>) -> Vec<Segment> {
         let is_archived = self.archived_requests();

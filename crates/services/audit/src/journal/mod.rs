@@ -378,6 +378,12 @@ impl Journal {
         self.inner.lock().state.add_gap(gap);
     }
 
+    /// Forgets the gaps that are older than the retention. Only those in `kept` go, which the usage ledger has.
+    pub(crate) fn expire_gaps(&self, limits: Limits, now_ms: u64, kept: &[Gap]) {
+        let oldest_ms = now_ms.saturating_sub(millis(limits.retention));
+        self.inner.lock().state.gaps.retain(|gap| gap.to_ms >= oldest_ms || !kept.contains(gap));
+    }
+
     /// See [`State::resume`].
     pub(crate) fn resume(&self, complete_ms: u64, gaps: &[Gap]) {
         self.inner.lock().state.resume(complete_ms, gaps);
@@ -457,7 +463,6 @@ impl Inner {
                 }
             }
         }
-        self.state.gaps.retain(|gap| gap.to_ms >= oldest_ms);
         expired
     }
 }

@@ -149,6 +149,20 @@ async fn records_that_are_not_archived_expire_only_for_space() {
 }
 
 #[tokio::test]
+async fn a_gap_expires_only_after_the_ledger_has_it() {
+    let node = Node::new();
+    let (journal, _) = node.start().await;
+    let gap = Gap::new(Cause::Disabled, NOW, NOW + 1);
+    journal.add_gap(gap);
+    let later = NOW + 100 * millis(LIMITS.retention);
+    journal.expire_gaps(LIMITS, NOW, &[gap]);
+    journal.expire_gaps(LIMITS, later, &[]);
+    assert_eq!(journal.state().gaps, [gap]);
+    journal.expire_gaps(LIMITS, later, &[gap]);
+    assert!(journal.state().gaps.is_empty());
+}
+
+#[tokio::test]
 async fn only_an_intent_without_a_record_is_unfinished() {
     let node = Node::new();
     let (journal, _) = node.start().await;
