@@ -349,7 +349,7 @@ def test_bucket_usage_and_a_key_with_a_policy(console_store, tab):
     limited = tab(store.console)
     limited.sign_in(key, secret)
     limited.see("You may not list buckets")
-    for bucket, text in ("payroll", "Fix: ask an administrator"), ("sales", "report"):
+    for bucket, text in ("payroll", "that of your access key under Root keys"), ("sales", "report"):
         limited.page.goto(f"{store.console}/#/buckets/{bucket}")
         limited.see(text)
     ui.click(f"Policy {key}")
@@ -358,4 +358,4 @@ def test_bucket_usage_and_a_key_with_a_policy(console_store, tab):
     with ui.page.expect_response("**/admin/keys/*/policy"):
         ui.give_access()
     limited.page.reload()
-    limited.see("Fix: ask an administrator")
+    limited.see("that of your access key under Root keys")
