@@ -66,7 +66,7 @@ const FAIR: [&str; 5] = [
     "crates/tables/table-read/src/kernel/",
 ];
 /// The runner itself, and crates that are no part of a server.
-const MAY_SPAWN: [&str; 5] = ["jobs", "cli", "env", "sim", "xtask"];
+const MAY_SPAWN: [&str; 7] = ["jobs", "cli", "client", "transfer", "env", "sim", "xtask"];
 
 pub(crate) fn run() -> Result<()> {
     let root = root();

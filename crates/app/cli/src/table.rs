@@ -2,10 +2,12 @@
 
 use crate::Task;
 use crate::catalog::{
-    config, dropped, encrypt, location, maintenance, migrate, namespace, table, view, warehouse,
+    config, dropped, encrypt, location, maintenance, namespace, parse_warehouse, table, view,
+    warehouse,
 };
 use crate::{ClientError, Context, delta_maintenance, import, share, table_access, table_browse};
 use clap::{Args, Subcommand};
+use lakeport_transfer::catalogs;
 
 /// Tables and their shares
 #[derive(Args)]
@@ -62,7 +64,7 @@ enum Noun {
     /// Register an existing Iceberg table by its metadata file
     Register(table::RegisterArgs),
     /// Register the namespaces, tables and views of another Iceberg REST catalog
-    Migrate(migrate::MigrateArgs),
+    Migrate(catalogs::MigrateArgs),
     /// Copy Delta or Iceberg tables from another store, and keep them current
     Mirror(crate::mirror::MirrorArgs),
     /// Drop a table; an Iceberg table keeps its files by default
@@ -133,7 +135,11 @@ pub fn run(args: TableArgs, context: &Context) -> Task<'_> {
             Noun::Update(args) => import::correct::update(args, context).await,
             Noun::Rename(args) => table::rename(&args, context).await,
             Noun::Register(args) => table::register(&args, context).await,
-            Noun::Migrate(args) => Box::pin(migrate::run(&args, context)).await,
+            Noun::Migrate(args) => {
+                let form = "table migrate ALIAS/WAREHOUSE --source-uri URL";
+                let (alias, warehouse) = parse_warehouse(&args.words, form)?;
+                Box::pin(catalogs::run(&args, &alias, warehouse, context)).await
+            }
             Noun::Mirror(args) => crate::mirror::run(&args, context),
             Noun::Remove(args) => Box::pin(table::remove(&args, context)).await,
             Noun::Undrop(args) => dropped::undrop(&args, context).await,

@@ -2,6 +2,7 @@
 
 use crate::error::ClientError;
 use clap::Args;
+pub(crate) use lakeport_client::words::{check_word, parse_alias};
 use std::collections::BTreeMap;
 
 /// The argument of a command that names only a store.
@@ -58,35 +59,12 @@ pub(crate) fn parse_share(
     Ok((name, rest.to_vec()))
 }
 
-/// Reads the name of an alias where nothing else belongs.
-pub(crate) fn parse_alias(word: &str) -> Result<String, ClientError> {
-    let word = word.trim_end_matches('/');
-    check_word("alias", word)?;
-    Ok(word.to_owned())
-}
-
 /// Refuses an empty `--expires`, which is more likely an unset shell variable than a wish for no end.
 pub(crate) fn check_expires(expires: Option<&str>) -> Result<(), ClientError> {
     match expires {
         Some("") => Err(ClientError::usage("--expires is empty", "give it a duration or a date")),
         _ => Ok(()),
     }
-}
-
-/// Refuses names that would change the route they are put into.
-pub(crate) fn check_word(what: &str, word: &str) -> Result<(), ClientError> {
-    let is_bad = word.is_empty()
-        || word == "."
-        || word == ".."
-        || word.contains('/')
-        || word.chars().any(char::is_control);
-    if is_bad {
-        return Err(ClientError::usage(
-            format!("'{word}' is not a valid {what} name"),
-            "a name must not be empty, '.' or '..', or contain '/' or control characters",
-        ));
-    }
-    Ok(())
 }
 
 /// `NAME=VALUE`

@@ -35,12 +35,10 @@ use super::{ClientError, Context, Task};
 use crate::target::AliasArg;
 use clap::{Args, Subcommand};
 use lakeport_backup::restore::Restorer;
+pub(crate) use lakeport_client::words::read_input;
 pub(super) use lakeport_types::format_size as human_bytes;
 use serde_json::{Value, json};
-use std::io::Read;
 
-/// Largest secret or document read from a file: policies are a few kilobytes.
-const INPUT_MAX_BYTES: u64 = 1 << 20;
 /// Polls in a row that may fail to reach the store or a node: longer than the restart of a node.
 const UNREACHED_MAX: u32 = 30;
 
@@ -205,29 +203,6 @@ pub(super) fn text(object: &Value, field: &str) -> String {
 /// The items of a list in an answer such as `{"users":[…]}`.
 pub(super) fn items(answer: &Value, field: &str) -> Vec<Value> {
     answer[field].as_array().cloned().unwrap_or_default()
-}
-
-pub(crate) fn read_input(path: &str) -> Result<String, ClientError> {
-    let fail = |e| ClientError::local(if path == "-" { "standard input" } else { path }, e);
-    let mut input: Box<dyn Read> = if path == "-" {
-        Box::new(std::io::stdin())
-    } else {
-        Box::new(std::fs::File::open(path).map_err(fail)?)
-    };
-    let mut bytes = Vec::new();
-    let n = input.by_ref().take(INPUT_MAX_BYTES + 1).read_to_end(&mut bytes).map_err(fail)?;
-    if n as u64 > INPUT_MAX_BYTES {
-        let message = format!("longer than {INPUT_MAX_BYTES} bytes");
-        return Err(ClientError::malformed(path, message));
-    }
-    // A certificate in DER begins as a long ASN.1 sequence.
-    let hint = if bytes.starts_with(&[0x30, 0x82]) {
-        ": convert a DER certificate to PEM with `openssl x509 -inform der`"
-    } else {
-        ""
-    };
-    String::from_utf8(bytes)
-        .map_err(|_| ClientError::malformed(path, format!("not valid UTF-8 text{hint}")))
 }
 
 /// The secret key of `--secret-file`, without the end of its line.

@@ -2,7 +2,6 @@
 //!
 //! Words and flags are AIStor's, so that scripts for `mc table` go on to work.
 
-mod api;
 pub(crate) mod config;
 pub(crate) mod dropped;
 pub(crate) mod encrypt;
@@ -11,7 +10,6 @@ pub(crate) mod maintenance;
 mod maintenance_args;
 mod maintenance_run;
 mod maintenance_status;
-pub(crate) mod migrate;
 mod names;
 pub(crate) mod namespace;
 pub(crate) mod register;
@@ -22,9 +20,9 @@ pub(crate) mod table_text;
 pub(crate) mod view;
 pub(crate) mod warehouse;
 
-pub(crate) use api::Catalog;
+pub(crate) use lakeport_client::catalog::Catalog;
 pub(crate) use maintenance_run::{compact, erase_history};
-pub(crate) use names::{Entry, Namespace, parse_entry};
+pub(crate) use names::{Entry, Namespace, parse_entry, parse_warehouse};
 pub(crate) use table::EntryRoute;
 
 use super::ClientError;

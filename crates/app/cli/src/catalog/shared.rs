@@ -4,7 +4,7 @@ use super::names::Entry;
 use crate::confirm::confirm;
 use crate::output::escaped;
 use crate::table_path::{by_name, view_of};
-use crate::{Advice, ChangeOptions, ClientError, Context};
+use crate::{Advice, ClientError, Context};
 use lakeport_admin_api::{
     GET_SHARE, LIST_SHARED_USES, LIST_SHARES, ObjectSelection, ShareList, ShareView, TableRef,
     TableView,
@@ -17,14 +17,6 @@ const NAMED_MAX: usize = 10;
 /// The endings of the files that Delta and Iceberg tables consist of.
 const TABLE_FILE_SUFFIXES: [&str; 7] =
     [".parquet", ".orc", ".avro", ".puffin", ".bin", ".metadata.json", "_last_checkpoint"];
-
-impl Context {
-    /// Returns the context of a command whose own `--force` confirms as `--yes` does.
-    pub(crate) fn confirmed_by(&self, is_forced: bool) -> Self {
-        let change = ChangeOptions { yes: self.change.yes || is_forced, ..self.change };
-        Self { out: self.out, trust: self.trust.clone(), change }
-    }
-}
 
 /// Names the shares that a table is in, for the report of a change that takes nothing from them.
 pub(super) async fn shares_of(

@@ -6,13 +6,12 @@ pub(crate) mod correct;
 mod diagnostics;
 mod naming;
 mod objects;
-mod progress;
 mod report;
 mod words;
 
 pub(crate) use args::ImportArgs;
 pub(crate) use clients::explain;
-pub(super) use progress::Progress;
+pub(super) use lakeport_client::progress::Progress;
 
 use super::catalog::table::Uses;
 use super::catalog::{Entry, EntryRoute, parse_entry};

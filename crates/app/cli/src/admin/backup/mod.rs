@@ -9,8 +9,7 @@ use crate::target::AliasArg;
 use crate::{ClientError, Context};
 use clap::{Args, Subcommand};
 use lakeport_backup::restore::Restorer;
-use lakeport_backup::{BackupKey, Error, S3Options};
-use lakeport_types::{ErrorClass, HasClass};
+use lakeport_backup::{BackupKey, S3Options};
 
 #[derive(Args)]
 #[command(
@@ -124,18 +123,5 @@ impl S3Args {
             access_key: self.access_key,
             secret_key: read_secret(self.secret_file.as_deref())?,
         })
-    }
-}
-
-/// The same exit codes as for a refusal by the server.
-impl From<Error> for ClientError {
-    fn from(error: Error) -> Self {
-        let status = match error.class() {
-            ErrorClass::InvalidInput => 400,
-            ErrorClass::NotFound => 404,
-            ErrorClass::PreconditionFailed => 412,
-            _ => 500,
-        };
-        Self::refused(status, error.code(), &error.to_string()).with_remedy(error.remedy())
     }
 }

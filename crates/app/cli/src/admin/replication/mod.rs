@@ -8,7 +8,8 @@ pub(crate) use args::{AddressArgs, ReplicationArgs};
 
 use super::read_secret;
 use crate::api::Api;
-use crate::{ClientError, Context, alias_of, parse_alias};
+use crate::target::parse_alias;
+use crate::{ClientError, Context, alias_of};
 use args::{AddArgs, DiscardArgs, Replica, UpdateArgs, Verb};
 use lakeport_admin_api as api;
 use serde_json::json;

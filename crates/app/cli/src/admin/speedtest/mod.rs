@@ -6,7 +6,7 @@ mod nodes;
 mod report;
 
 use crate::api::{Api, Basis, json_body};
-use crate::migrate::optional;
+use crate::error::optional;
 use crate::s3::S3;
 use crate::store::{Store, chain};
 use crate::{ClientError, Context, alias_of};
@@ -72,7 +72,7 @@ struct Test<'a> {
 
 pub(super) fn run(args: &SpeedtestArgs, context: &Context) -> Result<(), ClientError> {
     crate::block_on_all_cpus(async || {
-        let alias = alias_of(&crate::parse_alias(&args.alias)?)?;
+        let alias = alias_of(&crate::target::parse_alias(&args.alias)?)?;
         let bucket = args
             .join
             .clone()

@@ -1,0 +1,6 @@
+//! Brings tables, objects and identities from other stores and catalogs: `table mirror`, `table migrate`, `migrate minio`,
+//! and `cp` between stores.
+
+pub mod catalogs;
+pub mod migrate;
+pub mod mirror;
