@@ -84,6 +84,8 @@ def settled(ui):
 
 
 def visit(ui, address):
+    # The navigation appears after the redirect that follows a sign-in.
+    ui.page.get_by_role("navigation", name="Main").get_by_role("link").first.wait_for()
     ui.page.goto(f"{ui.url.split('#')[0]}#/{address}")
     ui.page.reload()
 

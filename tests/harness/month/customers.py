@@ -97,10 +97,10 @@ class Customers:
     def load_changes(self, name: str, url: str) -> None:
         """A change that comes twice, or not at all, leaves a wrong count."""
         latest = delta_sharing.get_table_version(url)
-        changes = delta_sharing.load_table_changes_as_pandas(url, starting_version=self.versions[name] + 1, ending_version=latest)
+        changes = delta_sharing.load_table_changes_as_pandas(url, starting_version=self.versions[name] + 1)
         for kind, row in zip(changes["_change_type"], records(changes.drop(columns=CHANGE_COLUMNS)), strict=True):
             self.orders[name][key(row)] += {"insert": 1, "update_postimage": 1, "update_preimage": -1, "delete": -1}[kind]
-        self.versions[name] = latest
+        self.versions[name] = max([latest, *changes["_commit_version"]])
 
     @contextmanager
     def counting(self, name: str) -> Iterator[None]:

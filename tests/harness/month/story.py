@@ -181,7 +181,6 @@ class Month:
         program, *words = shlex.split(state.conditions[0].remedies[0].command.replace("ALIAS", self.site.alias))
         assert program == "lakeport"
         self.site.cli(*words)
-        time.sleep(IN_EFFECT_S)
         self.load_contacts(self.active)
         self.ordinary_day()
         self.site.prometheus.wait_silent("LakeportSharedTableClosed", ALERT_WITHIN_S)

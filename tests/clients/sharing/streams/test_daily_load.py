@@ -46,8 +46,25 @@ def changed(url, **options):
     return sorted(frame["id"])
 
 
-@pytest.mark.parametrize("rule", ["plain", pytest.param("filtered", marks=pytest.mark.ci)])
+@pytest.mark.parametrize("rule", RULES)
 def test_the_guides_daily_load_gets_each_commit_once(store, rule):
+    """Each day has commits before the job, and others between its two requests."""
+    owner, reader = with_feed(store, *RULES[rule])
+    jobs = {(table, is_delta): delta_sharing.get_table_version(reader.url(table)) for table in TABLES for is_delta in (None, True)}
+    for before, during in ([], []), ([2], []), ([], [3]), ([], []), ([4], [5]), ([], []):
+        for id in before:
+            owner.append(rows(id))
+        latest = {table: delta_sharing.get_table_version(reader.url(table)) for table in TABLES}
+        for id in during:
+            owner.append(rows(id))
+        for (table, is_delta), loaded in jobs.items():
+            changes = delta_sharing.load_table_changes_as_pandas(reader.url(table), starting_version=loaded + 1, use_delta_format=is_delta)
+            assert sorted(changes["id"]) == before + during
+            jobs[table, is_delta] = max([latest[table], *changes["_commit_version"]])
+
+
+@pytest.mark.parametrize("rule", ["plain", pytest.param("filtered", marks=pytest.mark.ci)])
+def test_a_load_up_to_the_latest_version_gets_each_commit_once(store, rule):
     owner, reader = with_feed(store, *RULES[rule])
     jobs = {(table, is_delta): delta_sharing.get_table_version(reader.url(table)) for table in TABLES for is_delta in (None, True)}
     for day in [], [2], [], [3, 4]:
