@@ -96,9 +96,9 @@ class Mirrored:
         table.maintenance.expire_snapshots().by_ids([one.snapshot_id for one in table.snapshots()[:-1]]).commit()
         self.delete(self.keys(ending=".parquet") - {task.file.file_path.split("/", 3)[3] for task in table.scan().plan_files()})
 
-    def run(self, *options, code=0):
+    def run(self, *options, code=0, may_warn=False):
         done = self.store.cli(*self.command, "--json", *options, check=False)
-        assert done.returncode == code and "warning" not in done.stderr, done.stdout + done.stderr
+        assert done.returncode == code and (may_warn or "warning" not in done.stderr), done.stdout + done.stderr
         return {line["table"][-1]: line for line in map(json.loads, done.stdout.splitlines()) if "table" in line}
 
     @contextmanager
@@ -154,7 +154,7 @@ def test_a_table_whose_history_was_vacuumed(it, log_too):
     it.append(2, 3)
     it.table().delete("id = 1")
     it.vacuum(log_too)
-    it.run()
+    it.run(may_warn=True)
     reader, polled_at = it.share(), now()
     it.append(4)
     it.run()
@@ -196,26 +196,34 @@ def test_in_commit_timestamps_become_times_of_arrival(it):
 
 
 @both
-@pytest.mark.parametrize("code", ["SourceRebuilt", "LogMissed"])
-def test_one_table_stops_and_the_others_go_on(it, code):
+def test_commits_that_the_source_has_cleaned_up_are_crossed(it):
+    it.run()
+    it.append(2)
+    it.append(3)
+    it.table().delete("id = 2")
+    it.vacuum()
+    assert (it.run(may_warn=True)["t"]["state"], it.ids()) == ("current", [0, 1, 3])
+
+
+@both
+def test_one_table_stops_and_the_others_go_on(it):
     it.append(7, name="u")
     it.run()
     before = it.keys(here=True)
-    if code == "SourceRebuilt":
-        it.delete(it.keys())
-        if not it.is_delta:
-            it.catalogs[False].drop_table("n.t")
+    it.delete(it.keys())
+    if not it.is_delta:
+        it.catalogs[False].drop_table("n.t")
     it.append(2)
     it.append(3)
     it.table().delete("id = 2")
     it.vacuum()
     it.append(8, name="u")
     stopped = it.run(code=9)["t"]
-    assert (stopped["state"], stopped["error"]["code"], it.ids(), it.ids("u")) == ("stopped", code, [0, 1], [7, 8])
+    assert (stopped["state"], stopped["error"]["code"], it.ids(), it.ids("u")) == ("stopped", "SourceRebuilt", [0, 1], [7, 8])
     assert it.keys(here=True) >= before
     it.store.cli("table", "remove", f"it/{it.bucket}/n/t", "--purge", "--force")
-    it.run()
-    assert it.ids() == ([3] if code == "SourceRebuilt" else [0, 1, 3])
+    it.run(may_warn=True)
+    assert it.ids() == [3]
 
 
 @pytest.mark.ci
@@ -224,7 +232,7 @@ def test_a_source_that_loses_its_files_deletes_nothing(it):
     it.run()
     before = it.keys(here=True)
     it.delete(it.keys(ending=".parquet"))
-    it.run()
+    it.run("--finish")
     it.delete(it.keys())
     it.run(code=5 if it.is_delta else 9)
     assert (it.keys(here=True), it.ids()) == (before, [0, 1])
@@ -260,6 +268,9 @@ def test_a_round_costs_the_same_for_a_larger_table(it):
         it.run()
         return counted(it.store, "lakeport_s3_requests_total") - before
 
+    # The vacuum of a Delta log with up to 20 commits saves one listing.
+    for n in range(20 * it.is_delta):
+        it.append(n)
     small = requests_of_a_round()
     for n in range(30):
         it.append(n, n + 1)
@@ -302,4 +313,4 @@ def test_a_folder_that_cannot_be_listed_fails_the_command(stores, it):
     minio.add_users({"partial": [reading, denial]})
     store.cli("alias", "set", "partial", minio.endpoint, "partial", "partial-secret")
     done = store.cli("table", "mirror", f"partial/{it.bucket}/n", f"it/{it.bucket}/n", check=False)
-    assert done.returncode == 9 and f"FAILED   {it.bucket}/n/u/" in done.stdout and it.ids() == [0, 1]
+    assert done.returncode == 9 and f"SKIPPED  {it.bucket}/n/u/" in done.stdout and it.ids() == [0, 1]
