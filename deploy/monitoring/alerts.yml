@@ -182,6 +182,22 @@ groups:
           summary: "Recipients of share {{ $labels.share }} get an outdated table"
           runbook_url: '{{ or $externalLabels.runbooks_page "file:///usr/share/doc/lakeport/docs/operations/runbooks.md" }}#lakeportsharedtablestale'
 
+      - alert: LakeportMirrorBehind
+        expr: max by (job) (lakeport_mirrored_tables{state=~"lagging|failing|stopped"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: A mirrored table is failing, stopped or far behind its source
+          runbook_url: '{{ or $externalLabels.runbooks_page "file:///usr/share/doc/lakeport/docs/operations/runbooks.md" }}#lakeportmirrorbehind'
+
+      - alert: LakeportMirrorGone
+        expr: max by (job) (lakeport_mirrored_tables{state="gone"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The process of a table mirror has exited or is silent
+          runbook_url: '{{ or $externalLabels.runbooks_page "file:///usr/share/doc/lakeport/docs/operations/runbooks.md" }}#lakeportmirrorgone'
+
       - alert: LakeportShareFailing
         expr: >
           sum by (job, share, kind) (

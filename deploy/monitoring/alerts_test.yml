@@ -505,6 +505,38 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'lakeport_mirrored_tables{instance="n1",state="failing"}', values: 0x4 1x2 0x20}
+      - {series: 'lakeport_mirrored_tables{instance="n1",state="stopped"}', values: 0x7 1x7 0x12}
+      - {series: 'lakeport_mirrored_tables{instance="n1",state="retrying"}', values: 1x28}
+      - {series: 'lakeport_mirrored_tables{instance="n1",state="idle"}', values: 1x28}
+    alert_rule_test:
+      - {alertname: LakeportMirrorBehind, eval_time: 9m}
+      - alertname: LakeportMirrorBehind
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations:
+              summary: A mirrored table is failing, stopped or far behind its source
+              runbook_url: file:///usr/share/doc/lakeport/docs/operations/runbooks.md#lakeportmirrorbehind
+      - {alertname: LakeportMirrorBehind, eval_time: 17m}
+      - {alertname: LakeportMirrorGone, eval_time: 28m}
+
+  - interval: 1m
+    input_series:
+      - {series: 'lakeport_mirrored_tables{instance="n1",state="gone"}', values: 0x4 3x20}
+      - {series: 'lakeport_mirrored_tables{instance="n2",state="gone"}', values: 0x4 3x20}
+    alert_rule_test:
+      - {alertname: LakeportMirrorGone, eval_time: 9m}
+      - alertname: LakeportMirrorGone
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations:
+              summary: The process of a table mirror has exited or is silent
+              runbook_url: file:///usr/share/doc/lakeport/docs/operations/runbooks.md#lakeportmirrorgone
+
+  - interval: 1m
+    input_series:
       - {series: 'lakeport_share_requests_total{share="s",kind="query",outcome="server_error"}', values: _x5 3x200}
       - {series: 'lakeport_share_requests_total{share="s",kind="query",outcome="success"}', values: 7x205}
       - {series: 'lakeport_share_requests_total{share="busy",kind="query",outcome="server_error"}', values: 0+3x205}

@@ -21,6 +21,7 @@ from deltalake import write_deltalake
 from harness import prometheus
 from harness.balancer import Authority
 from harness.gauges import metric
+from harness.mirrors import DeltaMirror
 from harness.movable_clock import MovableClock
 from harness.programs import PROGRAMS
 from harness.receiver import Receiver
@@ -333,6 +334,22 @@ def test_a_masked_column_is_renamed(site, watch):
         if options:
             store.cli("share", "publish", owner.path)
         assert "mobile" in requests.post(url, json={}, headers=headers).text
+
+
+@pytest.mark.long(70)
+@provokes("LakeportMirrorBehind", "LakeportMirrorGone")
+def test_a_mirror_fails_and_is_then_killed(site, watch):
+    alerts, mirror = watch(*site), DeltaMirror(site[0])
+    with mirror.following():
+        mirror.wait("current")
+        mirror.break_source()
+        assert f"{mirror.name}/t: " in alerts.fires("LakeportMirrorBehind").output("--stale")
+        mirror.repair_source()
+        alerts.are_silent("LakeportMirrorBehind")
+    runbook = alerts.fires("LakeportMirrorGone")
+    assert socket.gethostname() in runbook.output("--stale")
+    runbook.run("--end", bucket=mirror.name, folder="t")
+    alerts.are_silent("LakeportMirrorGone")
 
 
 @pytest.mark.long(20)

@@ -1,6 +1,7 @@
 """The console's Activity page: its filters, removed recipients, the doctor, and usage."""
 
 import csv
+import re
 
 import pyarrow as pa
 import pytest
@@ -104,5 +105,7 @@ def test_usage_and_activity_of_several_nodes(tmp_path, tab):
         ui.page.reload()
         ui.check("usage-incomplete", "These numbers may be too low")
         assert ui.download("Export CSV", tmp_path).name.endswith("-incomplete.csv")
+        ui.follow("Requests")
+        expect(ui.top().get_by_text("could not be asked").first).to_contain_text(re.compile(r"since \d{4}-\d\d-\d\d \d\d:\d\d:\d\d may"))
     finally:
         cluster.close()
