@@ -30,7 +30,7 @@ function icebergSnippets(table, { endpoint, vendsCredentials }) {
   const [uri, tokens, levels] = [`${endpoint}/_iceberg`, `${endpoint}/_iceberg/v1/oauth/tokens`, namespace.split(".")];
   const note = isDelta(table) ? " This reads it as an Iceberg table, which can't be written." : "";
   // The name that `table config` gives the catalog.
-  const name = warehouse.replaceAll("-", "_").replace(/^\d/, "_$&");
+  const name = warehouse.replaceAll(/[-.]/g, "_").replace(/^\d/, "_$&");
   const load = lines(
     'catalog = load_catalog("lakeport", **{',
     `    "type": "rest", "uri": ${python(uri)}, "warehouse": ${python(warehouse)},`,
@@ -89,10 +89,10 @@ function unitySnippets(table, { endpoint }) {
  * @param {Table} table
  * @param {Store} store
  */
-function unityObstacle({ namespace, table }, { vendsCredentials }) {
+function unityObstacle({ warehouse, namespace, table }, { vendsCredentials }) {
   if (!vendsCredentials) return "Clients of Unity Catalog need temporary storage credentials, which this server does not send over plain HTTP. Ask an administrator to turn on TLS.";
   if (namespace.includes(".")) return "Clients of Unity Catalog see only namespaces of one level.";
-  return !/^[\p{L}\p{N}_-]+$/u.test(namespace + table) && "Not all clients of Unity Catalog can address a name with spaces or punctuation.";
+  return !/^[\p{L}\p{N}_-]+$/u.test(warehouse + namespace + table) && "Not all clients of Unity Catalog can address a name with spaces or punctuation.";
 }
 
 /** @param {Table} table */
