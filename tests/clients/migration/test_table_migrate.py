@@ -184,3 +184,21 @@ def test_a_source_that_lists_nothing_is_no_success(source, migrate):
     source.drop_table("sales.orders")
     source.drop_namespace("sales")
     assert "no namespaces" in migrate(code=5)[1]["error"]["message"]
+
+
+def test_the_export_of_a_sql_catalog_as_the_source(cli, lake, source, target, tmp_path):
+    export, table = tmp_path / "tables.txt", source.load_table("sales.orders")
+
+    def run(*lines, code=0):
+        export.write_text("\n".join(lines))
+        done = cli.run("table", "migrate", f"it/{lake}", "--catalog-export", str(export), "--json")
+        assert done.returncode == code, done.stdout + done.stderr
+        return done.stdout
+
+    assert "line 1" in run("orders", code=1)
+    assert "copy the files" in run(f"sales.orders|{table.metadata_location}", f"sales.lost|s3://{lake}/lost/1.metadata.json", code=9)
+    assert target.list_namespaces() == []
+    for n_rows in 2, 4:
+        run(f"sales.orders|{table.metadata_location}")
+        assert len(target.load_table("sales.orders").scan().to_arrow()) == n_rows
+        table.append(ROWS)
