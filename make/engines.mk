@@ -67,8 +67,8 @@ spark-delta: build spark4 ## Spark 4 writes Delta tables with newer features, an
 spark-erasure: build spark4 ## Spark 4 reads and streams erased tables; SPARK4_JARS=… names the Delta, Iceberg and sharing jars
 	@$(SPARK4_PYTEST) $(SUITES)/protection/test_table_erasure_spark.py
 
-spark-commits: build spark4 ## Spark 4 races a writer, and resumes a change feed; SPARK4_JARS=… names the Delta, Iceberg, S3A and sharing jars
-	@$(SPARK4_PYTEST) $(SUITES)/sharing/streams/test_delta_commits_spark.py $(SUITES)/sharing/streams/test_breaks_spark.py
+spark-commits: build spark4 ## Spark 4 races a writer, resumes a change feed, and streams across the gaps of a mirror; SPARK4_JARS=… names the Delta, Iceberg, S3A and sharing jars
+	@$(SPARK4_PYTEST) $(SUITES)/sharing/streams/test_delta_commits_spark.py $(SUITES)/sharing/streams/test_breaks_spark.py $(SUITES)/migration/test_mirror_delta_spark.py
 
 UNITY_JARS ?= $(HOME)/.cache/lakeport-unity-jars
 spark-unity: build spark4 ## Spark 4 uses Unity's connector and the Iceberg catalog with only grants (as root); SPARK4_JARS=… names the Unity, Delta, S3A and Iceberg jars
