@@ -317,9 +317,9 @@ def test_wrong_stores_and_credentials_change_nothing(minio, store, start_minio):
     for aliases, code in {"it old": 2, "it it": 2, "old old": 1, "typo it": 4, "admin it": 4, "old stranger": 4, "down it": 3}.items():
         assert migrate(store, aliases=aliases.split(), code=code)[-1]["error"]["remedy"]
     assert store.cli("alias", "set", "typo", minio.endpoint, ROOT[0], "wrong-secret", check=False).returncode == 4
-    new.create_bucket(Bucket="mine")
-    assert "'mine'" in migrate(store, code=6)[-1]["error"]["message"]
-    new.delete_bucket(Bucket="mine")
+    store.cli("admin", "group", "create", "it", "minio-migration")
+    assert "'minio-migration'" in migrate(store, code=6)[-1]["error"]["message"]
+    store.cli("admin", "group", "delete", "it", "minio-migration")
     assert is_empty(store)
 
     migrate(store)
@@ -331,7 +331,8 @@ def test_wrong_stores_and_credentials_change_nothing(minio, store, start_minio):
 
 
 def test_the_guide(minio, store, tmp_path):
-    store.cli("alias", "set", "new", store.endpoint, store.user, store.password)
+    """Its migration without a pilot. tests/deployment/test_pilot.py runs all its commands."""
+    store.cli("alias", "set", "here", store.endpoint, store.user, store.password)
     minio.mc("mb old/sales old/lake")
     minio.mc("cp --attr author=Müller;Content-Disposition=größe", str(GUIDE), "old/sales/guide")
     rows = pa.table({"id": range(1_000), "text": [f"row {n}" for n in range(1_000)]})
@@ -345,10 +346,13 @@ def test_the_guide(minio, store, tmp_path):
     table.append(rows)
     table.delete("id >= 900")
 
-    steps = GUIDE.read_text().split("\n## Migrate from MinIO\n")[1].split("\n## ")[0]
-    # The first block only sets the aliases.
-    script = "\n".join(re.findall(r"```sh\n(.*?)```", steps, re.S)[1:])
-    script = re.sub(r"s3://lake/\S+\.metadata\.json", table.metadata_location, script)
+    script = "\n".join(re.findall(r"^lakeport migrate minio .*", GUIDE.read_text(), re.M)) + f"""
+        lakeport table share create here/partners main orders:delta:sales:orders
+        lakeport table warehouse create here/lake --upgrade-existing
+        lakeport table namespace create here/lake/crm
+        lakeport table register here/lake/crm/customers --metadata-location {table.metadata_location}
+        lakeport table share update here/partners --add main:customers:iceberg:lake:crm:customers"""
+    assert "--final" in script
     (tmp_path / "lakeport").symlink_to(BINARY)
     env = store.env | {"PATH": f"{tmp_path}:{os.environ['PATH']}"}
     done = subprocess.run(["bash", "-euo", "pipefail", "-c", script], env=env, capture_output=True, text=True, timeout=300)
