@@ -26,7 +26,7 @@ export function duration(ms) {
 export const localTime = (value) => new Date(value).toLocaleString("sv-SE");
 
 /** A line of the server with its times as the pages show them. A time in quotes is a literal of a filter, and stays. */
-export const inLocalTime = (line) => line.replace(/(?<=^|\s)\d{4}-\d\d-\d\dT\d\d:\d\d:\d\dZ(?=$|[\s,.;])/g, (text) => localTime(text));
+export const inLocalTime = (line) => line.replace(/(?<=^|\s)\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(?:\.\d{3})?Z(?=$|[\s,.;])/g, (text) => localTime(text));
 
 export function time(value, absent = "Never") {
   const moment = new Date(value);

@@ -24,7 +24,7 @@ const OF_CONSOLE: Files = files![
     "pages/import-questions.js" "pages/table-edits.js" "pages/table-restore.js" "summary.js" "consequences.js" "versions.js" "pages/dropped.js"
     "pages/object-edits.js" "pages/recovery-window.js" "pages/grants.js" "pages/table-access.js" "pages/table-connect.js"
     "pages/table-names.js" "pages/table-reads.js" "flags.js" "pages/namespaces.js" "pages/share-outcome.js"
-    "pages/share-picker.js" "pages/share-sources.js" "pages/share-states.js" "pages/usage.js"
+    "pages/share-picker.js" "pages/share-sources.js" "pages/share-states.js" "pages/usage.js" "pages/table-mirror.js"
 ];
 const OF_PORTAL: Files = files!["portal.html" "portal.js" "portal-api.js" "portal-pages.js"];
 

@@ -7,6 +7,8 @@ use serde::de::DeserializeOwned;
 
 /// The rows that a scan of the control state reads at once.
 pub(crate) const BATCH: usize = 1_000;
+/// The longest name of a bucket.
+const CATALOG_BYTES_MAX: usize = 63;
 
 pub(crate) struct TableName {
     pub(crate) catalog: String,
@@ -34,11 +36,17 @@ impl TableName {
         })
     }
 
-    /// Parses `CATALOG.SCHEMA.TABLE`. Only the table's name may have dots.
-    pub(crate) fn parse(full_name: &str) -> Result<Self, Error> {
-        match full_name.splitn(3, '.').collect::<Vec<_>>()[..] {
-            [catalog, schema, table] => Self::new(catalog, schema, table),
-            _ => Err(Error::malformed(format!("{full_name:?} is not CATALOG.SCHEMA.TABLE"))),
+    /// Parses the `CATALOG.SCHEMA.TABLE` in a request's path.
+    pub(crate) async fn in_path(req: &CatalogRequest) -> Result<Self, Error> {
+        let full_name = req.param("full_name");
+        let view = req.api.view().await?;
+        Self::parse(full_name, split_catalog(&view, full_name, 2)?)
+    }
+
+    fn parse(full_name: &str, parts: Option<(&str, &str)>) -> Result<Self, Error> {
+        match parts.and_then(|(catalog, rest)| Some((catalog, rest.split_once('.')?))) {
+            Some((catalog, (schema, table))) => Self::new(catalog, schema, table),
+            None => Err(Error::malformed(format!("{full_name:?} is not CATALOG.SCHEMA.TABLE"))),
         }
     }
 
@@ -61,6 +69,31 @@ impl TableName {
         }
         Ok(Table { view, warehouse, row })
     }
+}
+
+/// Splits a full name into its catalog and at least `n_parts` further parts. Catalogs and tables can both have dots, so the catalog
+/// is the shortest warehouse that has the next part as a schema, or else the longest warehouse, or else the first part.
+pub(crate) fn split_catalog<'a>(
+    view: &ControlView,
+    full_name: &'a str,
+    n_parts: usize,
+) -> Result<Option<(&'a str, &'a str)>, Error> {
+    let mut chosen = full_name.split_once('.');
+    for (at, _) in full_name.match_indices('.').take_while(|(at, _)| *at <= CATALOG_BYTES_MAX) {
+        let catalog = &full_name[..at];
+        let rest = &full_name[at + 1..];
+        let parts: Vec<&str> = rest.splitn(n_parts + 1, '.').collect();
+        if parts.len() < n_parts {
+            break;
+        }
+        if let Some(row) = view.warehouse(catalog)? {
+            chosen = Some((catalog, rest));
+            if view.namespace(Warehouse::of(row)?.id, &[parts[0].to_owned()])?.is_some() {
+                break;
+            }
+        }
+    }
+    Ok(chosen)
 }
 
 /// Whether a namespace is a schema. A dot would make the full names of its tables ambiguous.
@@ -107,11 +140,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_name_of_the_table_has_dots() {
-        let name = TableName::parse("lake.sales.orders.v2").unwrap();
+    fn a_schema_has_no_dots() {
+        let parse = |name: &str| TableName::parse(name, name.split_once('.'));
+        let name = parse("lake.sales.orders.v2").unwrap();
         assert_eq!([&name.catalog, &name.levels[0], &name.table], ["lake", "sales", "orders.v2"]);
         for bad in ["", "lake", "lake.sales", "lake..orders", "lake.sales."] {
-            assert!(TableName::parse(bad).is_err(), "{bad}");
+            assert!(parse(bad).is_err(), "{bad}");
         }
         assert!(levels_of("a.b").is_err());
     }

@@ -2,7 +2,7 @@
 
 use crate::listing::Listing;
 use crate::properties;
-use crate::request::{body, find_warehouse, is_schema, levels_of, required};
+use crate::request::{body, find_warehouse, is_schema, levels_of, required, split_catalog};
 use axum::response::Response;
 use lakeport_catalog::extension::{
     CatalogRequest, Error, Kind, On, Warehouse, json, no_such_namespace,
@@ -101,8 +101,7 @@ async fn in_path(
     view: &ControlView,
 ) -> Result<(Warehouse, [String; 1]), Error> {
     let full_name = req.param("full_name");
-    let (catalog, schema) = full_name
-        .split_once('.')
+    let (catalog, schema) = split_catalog(view, full_name, 1)?
         .ok_or_else(|| Error::malformed(format!("{full_name:?} is not CATALOG.SCHEMA")))?;
     Ok((find_warehouse(req, view, catalog).await?, levels_of(schema)?))
 }

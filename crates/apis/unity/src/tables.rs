@@ -36,7 +36,7 @@ pub(crate) async fn list(req: CatalogRequest) -> Result<Response, Error> {
 
 /// `GET /tables/{full_name}`
 pub(crate) async fn get(req: CatalogRequest) -> Result<Response, Error> {
-    let Table { warehouse, row, .. } = TableName::parse(req.param("full_name"))?.find(&req).await?;
+    let Table { warehouse, row, .. } = TableName::in_path(&req).await?.find(&req).await?;
     let describer = Describer::new(&req, &warehouse);
     let log = describer.open(&row).await;
     if audit::table_read(Through::Load, warehouse.name(), &row) {
@@ -51,7 +51,7 @@ pub(crate) async fn get(req: CatalogRequest) -> Result<Response, Error> {
 
 /// `GET /tables/{full_name}/exists`
 pub(crate) async fn exists(req: CatalogRequest) -> Result<Response, Error> {
-    let exists = match TableName::parse(req.param("full_name"))?.find(&req).await {
+    let exists = match TableName::in_path(&req).await?.find(&req).await {
         Ok(_) => true,
         Err(error) if error.kind == Kind::NoSuchTable => false,
         Err(error) => return Err(error),
@@ -61,7 +61,7 @@ pub(crate) async fn exists(req: CatalogRequest) -> Result<Response, Error> {
 
 /// `PATCH /tables/{full_name}`
 pub(crate) async fn update(req: CatalogRequest) -> Result<Response, Error> {
-    let name = TableName::parse(req.param("full_name"))?;
+    let name = TableName::in_path(&req).await?;
     let mut changes: Map<String, Value> = body(&req)?;
     // Java's client sends empty lists and maps for what it leaves unchanged.
     changes.retain(|_, value| ![Value::Null, object!([]), object!({})].contains(value));
@@ -91,7 +91,7 @@ pub(crate) async fn rename(
 
 /// `DELETE /tables/{full_name}`
 pub(crate) async fn delete(req: CatalogRequest) -> Result<Response, Error> {
-    drop_table(&req, &TableName::parse(req.param("full_name"))?).await?;
+    drop_table(&req, &TableName::in_path(&req).await?).await?;
     Ok(json(&object!({})))
 }
 

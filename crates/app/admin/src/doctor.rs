@@ -2,6 +2,7 @@
 //!
 //! The address that it calls is the configured endpoint, or else this node's own. Nothing in the request can choose it.
 
+mod mirrors;
 mod partitions;
 
 use crate::error::AdminError;
@@ -19,7 +20,7 @@ use lakeport_diagnostics::{Code, shell_word};
 use lakeport_doctor::{Options, Profile, TOKEN_DESCRIPTION, TOKEN_TTL, examine};
 use lakeport_gateway::{Caller, issue_token};
 use lakeport_metadata::Freshness;
-use lakeport_metadata::control::{Recipient, Share};
+use lakeport_metadata::control::{Recipient, Share, SharedTable};
 use lakeport_proto::control::{CreateToken, IssueToken, RemoveToken, TokenSettings, command};
 use serde_json::json;
 use std::time::Duration;
@@ -43,9 +44,11 @@ async fn run(
     let view = admin.control(Freshness::Linearizable).await?;
     may_read_share(&caller, &view, &share).await?;
     let tables = partitions::tables(&view, &share, &request.tables)?;
-    let of_partitions = Box::pin(partitions::check(&admin.sharing.reader, &tables)).await;
+    let mut for_owner = Box::pin(partitions::check(&admin.sharing.reader, &tables)).await;
+    let snapshot = admin.mirrors.try_read().await;
+    for_owner.extend(mirrors::check(snapshot.as_deref(), &view, &share, &request.tables)?);
     if request.only_partitions {
-        return Ok(Json(DoctorReport { findings: of_partitions }));
+        return Ok(Json(DoctorReport { findings: for_owner }));
     }
     let mut recipient = match &request.recipient {
         Some(name) => Some(granted(&admin, &caller, &share, name).await?),
@@ -100,12 +103,18 @@ async fn run(
         if created.is_ok() {
             examine(&profile, &options, &mut |finding| findings.push(finding)).await;
         }
-        findings.extend(of_partitions);
+        findings.extend(for_owner);
         let remove = command::Kind::RemoveToken(RemoveToken { token_id });
         let removed = admin.propose(remove, &name).await;
         created.and(removed).map(|_| Json(DoctorReport { findings }))
     });
     checks.await.map_err(|_| AdminError::internal("the checks ended unexpectedly"))?
+}
+
+/// Whether a table is among `wanted`, which are given as `SCHEMA/TABLE`. An empty list selects all.
+fn is_wanted(table: &SharedTable, wanted: &[String]) -> bool {
+    let path = format!("{}/{}", table.schema, table.name).to_lowercase();
+    wanted.is_empty() || wanted.iter().any(|name| name.to_lowercase() == path)
 }
 
 /// A recipient of the share for which the caller may create tokens.

@@ -34,6 +34,7 @@ mod ldap;
 mod ldap_sync;
 mod links;
 mod minio;
+mod mirrors;
 mod nodes;
 mod plan;
 mod policies;
@@ -71,6 +72,7 @@ pub use error::AdminError;
 pub use jobs::JobBoard;
 pub use lakeport_admin_api::ErrorBody;
 pub use ldap_sync::LdapSync;
+pub use mirrors::Mirrors;
 pub use nodes::{Build, NodeBuilds};
 pub use request::confirm;
 pub use router::{

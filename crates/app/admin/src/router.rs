@@ -62,6 +62,8 @@ pub struct AdminSettings {
     pub discovery: Arc<ShareDiscovery>,
     /// Reads rows for previews.
     pub sharing: Arc<Pipeline>,
+    /// Keeps the reports of table mirrors.
+    pub mirrors: Arc<crate::Mirrors>,
     /// Lists buckets in search of tables.
     pub engine: Engine,
     /// `VARIABLE=VALUE` of the environment, by the name of the setting that it overrides.
@@ -128,6 +130,7 @@ pub fn router(settings: AdminSettings) -> Router {
         .with(identity_providers::routes)
         .with(info::routes)
         .with(jobs::routes)
+        .with(crate::mirrors::routes)
         .with(nodes::routes)
         .with(policies::routes)
         .with(crate::recipients::routes)

@@ -64,6 +64,18 @@ struct SetArgs {
     /// Secret key, or - to read it from standard input
     #[arg(default_value = "-", value_name = "SECRET")]
     secret_key: String,
+    /// Session token of temporary credentials, or - to read it from standard input. A running mirror takes over a new one
+    #[arg(long, value_name = "TOKEN")]
+    session_token: Option<String>,
+    /// Region, for a store that accepts only its own and does not name it
+    #[arg(long, value_name = "NAME", value_parser = lakeport_client::region::parse_region)]
+    region: Option<String>,
+    /// Accept the charges for buckets with Requester Pays
+    #[arg(long)]
+    requester_pays: bool,
+    /// Don't verify copies against this store's ETags, which only look like MD5s
+    #[arg(long)]
+    opaque_etags: bool,
     /// Skip the check of the endpoint and credentials
     #[arg(long)]
     no_check: bool,
@@ -98,7 +110,14 @@ async fn set(args: SetArgs, context: &Context) -> Result<(), ClientError> {
         url: url.as_str().trim_end_matches('/').to_owned(),
         access_key: given_or_read(args.access_key, "access key", &mut input)?,
         secret_key: given_or_read(args.secret_key, "secret key", &mut input)?,
+        session_token: args
+            .session_token
+            .map(|token| given_or_read(token, "session token", &mut input))
+            .transpose()?,
         ca_file: ca_file.transpose()?,
+        region: args.region,
+        requester_pays: args.requester_pays,
+        opaque_etags: args.opaque_etags,
     };
     drop(input);
     if !args.no_check {
@@ -144,8 +163,7 @@ fn given_or_read(
         given
     };
     if text.is_empty() {
-        let remedy =
-            "pass it as an argument, or on standard input: KEY on one line, SECRET on the next";
+        let remedy = "pass it as an argument, or on standard input: KEY on one line, SECRET on the next, then any TOKEN";
         return Err(ClientError::usage(format!("the {what} is missing"), remedy));
     }
     Ok(text)

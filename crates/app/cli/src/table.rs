@@ -67,6 +67,8 @@ enum Noun {
     Migrate(catalogs::MigrateArgs),
     /// Copy Delta or Iceberg tables from another store, and keep them current
     Mirror(crate::mirror::MirrorArgs),
+    /// List the mirrored tables with their sources, lags and errors
+    Mirrors(table_browse::MirrorsArgs),
     /// Drop a table; an Iceberg table keeps its files by default
     #[command(visible_alias = "rm")]
     Remove(table::RemoveArgs),
@@ -141,6 +143,7 @@ pub fn run(args: TableArgs, context: &Context) -> Task<'_> {
                 Box::pin(catalogs::run(&args, &alias, warehouse, context)).await
             }
             Noun::Mirror(args) => crate::mirror::run(&args, context),
+            Noun::Mirrors(args) => table_browse::mirrors(&args, context).await,
             Noun::Remove(args) => Box::pin(table::remove(&args, context)).await,
             Noun::Undrop(args) => dropped::undrop(&args, context).await,
             Noun::Dropped(args) => dropped::run(args, context).await,

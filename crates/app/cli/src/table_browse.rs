@@ -1,13 +1,15 @@
-//! `lakeport table list|info|history|preview`, for Iceberg and Delta tables.
+//! `lakeport table list|info|history|preview|mirrors`, for Iceberg and Delta tables.
 
 mod columns;
 mod history;
 mod info;
 mod list;
+mod mirrors;
 
 pub(crate) use history::{HistoryArgs, history};
 pub(crate) use info::info;
 pub(crate) use list::{ListArgs, list};
+pub(crate) use mirrors::{MirrorsArgs, mirrors};
 
 use crate::table_path::{delta_at, is_empty, resolve_existing};
 use crate::{ClientError, Context};

@@ -24,7 +24,7 @@ const VERSION: u32 = 1;
 const FILE_MAX_BYTES: u64 = 4 << 20;
 
 /// It has no `Debug`, so that no log shows the secret.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Alias {
     /// `scheme://host[:port]`.
@@ -34,6 +34,26 @@ pub struct Alias {
     /// Absolute path of further CA certificates, for commands without `--ca-file`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ca_file: Option<PathBuf>,
+    /// Of temporary credentials.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub session_token: Option<String>,
+    /// For a store that accepts only its own region, and does not name it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub region: Option<String>,
+    /// Whether the user accepts the charges of buckets with Requester Pays.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub requester_pays: bool,
+    /// Whether the store's ETags are no MD5s, however they look.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub opaque_etags: bool,
+}
+
+impl Alias {
+    /// The access key, the secret key, and the session token or an empty string.
+    pub fn keys(&self) -> [String; 3] {
+        let token = self.session_token.clone().unwrap_or_default();
+        [self.access_key.clone(), self.secret_key.clone(), token]
+    }
 }
 
 #[derive(Serialize, Deserialize)]
@@ -123,7 +143,7 @@ mod tests {
             url: format!("http://h{n}:9000"),
             access_key: "k".into(),
             secret_key: "s".into(),
-            ca_file: None,
+            ..Alias::default()
         }
     }
 
@@ -160,6 +180,20 @@ mod tests {
         // And written as it was.
         file.change(|_| Ok(())).unwrap();
         assert_eq!(fs::read_to_string(path).unwrap(), golden);
+    }
+
+    #[test]
+    fn the_optional_fields_are_read_for_ever() {
+        let golden = include_str!("../tests/data/v1/aliases-with-options.json");
+        let home = tempfile::tempdir().unwrap();
+        let file = AliasFile { folder: home.path().to_owned() };
+        fs::write(home.path().join(FILE), golden).unwrap();
+        let old = file.get("old").unwrap();
+        assert_eq!(old.keys(), ["AKEXAMPLE", "example-secret", "example-token"]);
+        assert_eq!(old.region.as_deref(), Some("eu-west-1"));
+        assert!(old.requester_pays && old.opaque_etags);
+        file.change(|_| Ok(())).unwrap();
+        assert_eq!(fs::read_to_string(home.path().join(FILE)).unwrap(), golden);
     }
 
     #[test]

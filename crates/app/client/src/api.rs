@@ -12,12 +12,13 @@ use reqwest::{Method, Response};
 use serde::{Deserialize, Serialize};
 
 /// The POST routes with which a command looks up tables before its change. A dry run sends only these and GETs as they are.
-const LOOKUPS: [&str; 9] = [
+const LOOKUPS: [&str; 10] = [
     api::DESCRIBE_TABLE.path,
     api::GET_TABLE_ACCESS.path,
     api::GET_TABLE_HISTORY.path,
     api::GET_TABLE_STATISTICS.path,
     api::LIST_INVENTORY.path,
+    api::LIST_MIRRORED_TABLES.path,
     api::LIST_SHARED_USES.path,
     api::PLAN_TABLE_REGISTRATION.path,
     api::PLAN_TABLE_RENAME.path,
@@ -426,7 +427,7 @@ mod tests {
             url: format!("http://{closed}"),
             access_key: "k".into(),
             secret_key: "s".into(),
-            ca_file: None,
+            ..Alias::default()
         };
         let refused = open(alias).call(&api::START_HEAL, [], &()).await;
         assert_eq!(refused.unwrap_err().exit_code(), 3);

@@ -289,7 +289,7 @@ fn exit_code_of_status(status: u16, code: &str) -> u8 {
         // Retrying could do it twice.
         (_, "OutcomeUnknown" | "CommitStateUnknownException") => 1,
         (400, "InvalidArgument" | "BadRequestException" | "ValidationException") => 2,
-        (401 | 403, _) => 4,
+        (401 | 403, _) | (400, "ExpiredToken" | "InvalidToken") => 4,
         (404 | 410, _) => 5,
         (409 | 412, _) => 6,
         (405 | 501, _) => 7,
@@ -342,6 +342,9 @@ fn remedy_of_code(code: &str) -> &'static str {
         | "MissingCredentials"
         | "NotAuthorizedException" => {
             "the credentials of the alias are wrong: `lakeport alias set NAME URL KEY SECRET`"
+        }
+        "ExpiredToken" | "InvalidToken" | "InvalidTokenId" => {
+            "save new temporary credentials: `lakeport alias set NAME URL KEY SECRET --session-token TOKEN`"
         }
         "RequestTimeTooSkewed" => "synchronise the clocks of this machine and the server with NTP",
         "AccessDenied" | "ForbiddenException" => {

@@ -5,18 +5,22 @@
 //! `host` header is part of what is signed.
 
 use crate::alias_file::Alias;
+use crate::credentials::{Credentials, Renew};
 use crate::error::ClientError;
+use crate::region::Region;
 use bytes::Bytes;
 use lakeport_admin_api::{STARTING_CODE, STARTING_HEADER, STARTING_MESSAGE, STARTING_REMEDY};
 use lakeport_env::{Clock, SystemClock};
 use lakeport_http::{ClientBuilder, Destination};
 use lakeport_types::{TimestampMs, causes, error_chain};
-use object_store::aws::{AwsAuthorizer, AwsCredential};
+use object_store::aws::AwsAuthorizer;
+use parking_lot::Mutex;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use reqwest::header::{HeaderMap, HeaderValue};
 use reqwest::{Method, Response};
 use serde::de::DeserializeOwned;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 use url::Url;
 
@@ -47,8 +51,11 @@ pub struct Store {
     http: reqwest::Client,
     url: Url,
     alias: Alias,
-    session_token: Option<String>,
-    region: String,
+    /// Those of the alias, until they are renewed.
+    pub(crate) credentials: Credentials,
+    /// That of the alias, until the store names another.
+    pub(crate) region: Mutex<Region>,
+    is_external: bool,
     clock: SystemClock,
 }
 
@@ -95,49 +102,74 @@ impl<'a> Ask<'a> {
 impl Store {
     /// Nothing is sent yet.
     pub fn new(alias: Alias, trust: &Trust) -> Result<Self, ClientError> {
+        Self::with_timeout(alias, trust, READ_TIMEOUT)
+    }
+
+    /// A store that may stay silent for at most `timeout`, which includes the time to upload a request.
+    pub fn with_timeout(
+        alias: Alias,
+        trust: &Trust,
+        timeout: Duration,
+    ) -> Result<Self, ClientError> {
         let url = parse_url(&alias.url)?;
         let http = ClientBuilder::new(Destination::Api)
-            .read_timeout(READ_TIMEOUT)
+            .read_timeout(timeout)
             .insecure(trust.insecure)
             .unix_socket(trust.unix_socket.as_deref())
             .ca_file(trust.ca_file.as_deref().or(alias.ca_file.as_deref()))?
             .build()
             .map_err(|e| ClientError::Network { url: alias.url.clone(), cause: e.to_string() })?;
+        let name = alias.region.clone().unwrap_or_else(|| REGION.to_owned());
         Ok(Self {
             http,
+            region: Mutex::new(Region { name, url: url.clone() }),
             url,
+            credentials: Credentials::new(alias.keys()),
             alias,
-            session_token: None,
-            region: REGION.to_owned(),
+            is_external: false,
             clock: SystemClock::new(),
         })
     }
 
     /// For a store that accepts only signatures for its own region.
     pub fn in_region(mut self, region: &str) -> Self {
-        region.clone_into(&mut self.region);
+        region.clone_into(&mut self.region.get_mut().name);
+        self
+    }
+
+    /// For a store that need not be Lakeport. Its errors name the request, and none is [`ClientError::Foreign`].
+    pub fn external(self) -> Self {
+        Self { is_external: true, ..self }
+    }
+
+    pub(crate) fn is_external(&self) -> bool {
+        self.is_external
+    }
+
+    /// Asks `origin` for new credentials when the store refuses an S3 request.
+    pub fn renewed_by(mut self, origin: Arc<dyn Renew>) -> Self {
+        self.credentials.origin = Some(origin);
         self
     }
 
     /// The same store and connections for somebody else. With an empty key, requests are anonymous.
     pub fn with_credentials(&self, access_key: &str, secret_key: &str) -> Self {
-        Self {
-            http: self.http.clone(),
-            url: self.url.clone(),
-            alias: Alias {
-                access_key: access_key.to_owned(),
-                secret_key: secret_key.to_owned(),
-                ..self.alias.clone()
-            },
-            session_token: None,
-            region: self.region.clone(),
-            clock: SystemClock::new(),
-        }
+        self.with_session([access_key.to_owned(), secret_key.to_owned(), String::new()])
     }
 
     /// The same store with temporary credentials.
     pub fn with_session(&self, [access_key, secret_key, token]: [String; 3]) -> Self {
-        Self { session_token: Some(token), ..self.with_credentials(&access_key, &secret_key) }
+        let session_token = Some(token).filter(|token| !token.is_empty());
+        let alias = Alias { access_key, secret_key, session_token, ..self.alias.clone() };
+        Self {
+            http: self.http.clone(),
+            url: self.url.clone(),
+            credentials: Credentials::new(alias.keys()),
+            alias,
+            region: Mutex::new(self.region.lock().clone()),
+            is_external: self.is_external,
+            clock: SystemClock::new(),
+        }
     }
 
     /// The credentials, and where it is.
@@ -170,8 +202,9 @@ impl Store {
         ask: Ask<'_>,
         headers: HeaderMap,
     ) -> Result<Response, ClientError> {
-        let url = self.url_of(&ask)?;
-        let signature = self.sign(&ask, &url, &headers)?;
+        let region = self.region.lock().clone();
+        let url = Self::url_of(&ask, region.url)?;
+        let signature = self.sign(&ask, &url, &region.name, &headers)?;
         let request = self.http.request(ask.method.clone(), url);
         let mut request = request.headers(headers).headers(signature);
         for (name, value) in ask.headers {
@@ -187,8 +220,7 @@ impl Store {
         Ok(response)
     }
 
-    fn url_of(&self, ask: &Ask<'_>) -> Result<Url, ClientError> {
-        let mut url = self.url.clone();
+    fn url_of(ask: &Ask<'_>, mut url: Url) -> Result<Url, ClientError> {
         url.set_path(ask.path);
         // URLs resolve `.` and `..`, so the request would be signed and sent for another name.
         if url.path() != ask.path {
@@ -208,24 +240,23 @@ impl Store {
         &self,
         ask: &Ask<'_>,
         url: &Url,
+        region: &str,
         headers: &HeaderMap,
     ) -> Result<HeaderMap, ClientError> {
-        if self.alias.access_key.is_empty() {
+        let credential = self.credentials.current();
+        if credential.key_id.is_empty() {
             return Ok(HeaderMap::new());
         }
-        // The signer panics on a key that cannot be sent.
-        if HeaderValue::from_str(&self.alias.access_key).is_err() {
+        // The signer panics on what cannot be sent.
+        let sent =
+            [credential.key_id.as_str(), credential.token.as_deref().unwrap_or_default(), region];
+        if sent.into_iter().any(|text| HeaderValue::from_str(text).is_err()) {
             let remedy = "set the alias again: `lakeport alias set NAME URL KEY SECRET`";
             return Err(ClientError::usage(
-                "the access key contains control characters or characters outside ASCII",
+                "the access key, session token or region contains control characters or characters outside ASCII",
                 remedy,
             ));
         }
-        let credential = AwsCredential {
-            key_id: self.alias.access_key.clone(),
-            secret_key: self.alias.secret_key.clone(),
-            token: self.session_token.clone(),
-        };
         let service = match ask.service {
             Service::S3 | Service::UnsignedPayload => "s3",
             Service::Catalog => "s3tables",
@@ -240,7 +271,8 @@ impl Store {
                 request.headers_mut().insert(name.clone(), value.clone());
             }
         }
-        let signed = AwsAuthorizer::new(&credential, service, &self.region)
+        let signed = AwsAuthorizer::new(&credential, service, region)
+            .with_request_payer(self.alias.requester_pays)
             .with_sign_payload(!matches!(ask.service, Service::UnsignedPayload))
             .try_authorize(&mut request, None);
         signed.map_err(|e| failed(e.to_string()))?;
@@ -266,15 +298,22 @@ impl Store {
         serde_json::from_slice(&body).map_err(|_| self.foreign(status, &body))
     }
 
-    /// An answer that no Lakeport store gives.
+    /// An answer that no Lakeport store gives or, of an external store, no S3 store.
     pub fn foreign(&self, status: u16, body: &[u8]) -> ClientError {
         let text = String::from_utf8_lossy(body);
-        let cause = text
+        let cause: String = text
             .chars()
             .map(|c| if c.is_control() { ' ' } else { c })
             .take(DISPLAY_MAX_CHARS)
             .collect();
-        ClientError::Foreign { url: self.alias.url.clone(), status, cause }
+        let url = self.alias.url.clone();
+        if !self.is_external {
+            return ClientError::Foreign { url, status, cause };
+        }
+        let message = format!("the response of {url} is not valid in S3: {cause}");
+        ClientError::refused(status, "InvalidResponse", &message).with_remedy(
+            "check that the URL of the alias is the store's S3 endpoint: `lakeport alias list`",
+        )
     }
 
     /// Reads an answer to its end.
@@ -382,8 +421,12 @@ pub(crate) mod tests {
             socket.write_all(answer.as_bytes()).unwrap();
             request
         });
-        let alias =
-            Alias { url, access_key: "AKID".into(), secret_key: "s3cr3t".into(), ca_file: None };
+        let alias = Alias {
+            url,
+            access_key: "AKID".into(),
+            secret_key: "s3cr3t".into(),
+            ..Alias::default()
+        };
         (alias, server)
     }
 

@@ -64,6 +64,7 @@ pub(crate) struct NodeHealth {
     pub(crate) backup_notices: Arc<RwLock<Vec<String>>>,
     /// Set while the latest backup has failed.
     pub(crate) backup_problem: Arc<RwLock<Option<String>>>,
+    pub(crate) mirror_problems: RwLock<Vec<String>>,
     pub(crate) layout_notices: Arc<RwLock<Vec<String>>>,
     suggestions: RwLock<Vec<Warning>>,
     pub(crate) window_notices: RwLock<Vec<String>>,
@@ -86,6 +87,7 @@ impl NodeHealth {
             rebuilds: Default::default(),
             backup_notices: Arc::default(),
             backup_problem: Arc::default(),
+            mirror_problems: RwLock::default(),
             layout_notices: Arc::default(),
             suggestions: RwLock::default(),
             window_notices: RwLock::default(),
@@ -527,6 +529,7 @@ impl Health for NodeHealth {
         reasons.extend(self.kms.problems());
         reasons.extend(self.backup_problem.read().clone());
         reasons.extend(self.table_states().problems());
+        reasons.extend(self.mirror_problems.read().clone());
         reasons.extend(self.jobs.problems());
         for (kind, n) in [
             ("drive", left.map(|t| t.drives)),

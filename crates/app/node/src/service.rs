@@ -23,7 +23,7 @@ use futures::FutureExt;
 use futures::future::{OptionFuture, join};
 use lakeport_admin::{
     AdminSettings, AuthorityRotation, Build, DriveReplacer, DriveSpace, JobBoard, LdapSync,
-    ShareDiscovery,
+    Mirrors, ShareDiscovery,
 };
 use lakeport_audit::{Audit, TableAccess};
 use lakeport_cluster::NodeIdentity;
@@ -72,6 +72,7 @@ pub(crate) struct Service {
     runner: Runner,
     duties: Arc<dyn Duties>,
     discovery: Arc<ShareDiscovery>,
+    mirrors: Arc<Mirrors>,
     lifecycle: Arc<Lifecycle>,
     replication: Arc<Replication>,
     kms: (Arc<Kms>, Engine),
@@ -252,6 +253,7 @@ impl Service {
             space.serve_peers(&links.services);
         }
         let measured = space.clone();
+        let mirrors = Mirrors::new(Arc::clone(&gateway), engine.clone());
         let admin = lakeport_admin::router(AdminSettings {
             space_usage: Arc::new(move || Box::pin(measured.clone().usage())),
             replication: Arc::clone(&replication),
@@ -263,6 +265,7 @@ impl Service {
             tables: Arc::clone(&tables),
             health: Arc::clone(&health) as Arc<dyn lakeport_gateway::Health>,
             discovery: Arc::clone(&discovery),
+            mirrors: Arc::clone(&mirrors),
             sharing: Arc::clone(&sharing),
             engine: engine.clone(),
             overrides: overrides(),
@@ -311,6 +314,7 @@ impl Service {
             runner,
             duties,
             discovery,
+            mirrors,
             lifecycle,
             replication,
             kms,
@@ -364,7 +368,11 @@ impl Service {
         self.maintenance.start(&mut jobs);
         self.key_rotation.start_job(&mut jobs);
         self.discovery.start(&mut jobs, is_leader.clone());
-        lakeport_admin::watch_table_states(&mut jobs, &self.sharing, is_leader.clone());
+        let mirrors = &self.mirrors;
+        lakeport_admin::watch_table_states(&mut jobs, &self.sharing, mirrors, is_leader.clone());
+        let health = Arc::clone(&self.health);
+        let set_problems = Arc::new(move |lines| *health.mirror_problems.write() = lines);
+        mirrors.start(&mut jobs, is_leader.clone(), set_problems);
         let ldap = LdapSync::new(Arc::clone(&self.gateway), Arc::new(self.audit.0.clone()));
         ldap.start(&mut jobs, is_leader.clone());
         jobs.spawn("backups", &self.backups, Backups::run);

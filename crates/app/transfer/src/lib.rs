@@ -2,5 +2,7 @@
 //! and `cp` between stores.
 
 pub mod catalogs;
+pub mod cp;
+pub mod engine;
 pub mod migrate;
 pub mod mirror;

@@ -26,6 +26,7 @@ mod table_reads;
 mod times;
 mod usage;
 
+pub use archive::{Document, Store as ArchiveStore};
 pub use audit::{Audit, Deps, Homes, Running};
 pub use config::{WEBHOOK_SECRET, validate_webhook};
 pub use journal::{JournalChanges, read_changes};

@@ -119,12 +119,7 @@ fn checked_name(name: &str) -> Result<BucketName, Error> {
     if RESERVED.contains(&name) {
         return Err(Error::malformed(format!("{name} is reserved and can't be a warehouse name")));
     }
-    // Some engines treat a dot as the end of the name.
-    if name.contains('.') {
-        Err(Error::malformed("a warehouse name must not contain a dot"))
-    } else {
-        Ok(bucket)
-    }
+    Ok(bucket)
 }
 
 #[cfg(test)]
@@ -133,10 +128,10 @@ mod tests {
 
     #[test]
     fn names() {
-        for good in ["lake", "my-lake-2", "abc"] {
+        for good in ["lake", "my-lake-2", "abc", "lake.example.com"] {
             assert!(checked_name(good).is_ok(), "{good}");
         }
-        for bad in ["", "ab", "my.lake", "Lake", "a/b", "config", "oauth", "warehouses"] {
+        for bad in ["", "ab", "my..lake", "Lake", "a/b", "config", "oauth", "warehouses"] {
             let refused = checked_name(bad).unwrap_err();
             assert_eq!(refused.kind, Kind::Malformed, "{bad}");
         }

@@ -32,7 +32,7 @@ async fn lifecycle_of_a_warehouse() {
     assert_eq!(names, ["lake", "pond"]);
     let again = world.post("/warehouses", json!({"name": "lake"})).await;
     again.is(409, "AlreadyExistsException");
-    for bad in ["warehouses", "My", "a.b", "x"] {
+    for bad in ["warehouses", "My", "a..b", "x"] {
         world.post("/warehouses", json!({"name": bad})).await.is(400, "BadRequestException");
     }
     world.delete("/warehouses/lake").await.done();

@@ -2,7 +2,7 @@ import { admin } from "../api.js";
 import { chart } from "../chart.js";
 import { fields, input, select } from "../dialog.js";
 import { card, empty, go, h, heading, later, link, linkButton, muted, notice, route, stats, tabs } from "../dom.js";
-import { bytes, count, duration, sum, time, who } from "../format.js";
+import { bytes, count, duration, inLocalTime, sum, time, who } from "../format.js";
 import { grid } from "../grid.js";
 import { usageTab, withRemoval } from "./usage.js";
 
@@ -18,7 +18,7 @@ const NO_RECIPIENT = "(no valid credentials)";
 const SERIES_MAX = 5;
 const FILES_EXACT_MAX = 255;
 
-export const warnings = (response) => (response.warnings ?? []).map(({ message }) => notice("warn", message));
+export const warnings = (response) => (response.warnings ?? []).map(({ message }) => notice("warn", inLocalTime(message)));
 const refused = (one) => one.denied + one.throttled + one.failed;
 const recipientOf = (one) => (one.recipient?.startsWith("token:") && one.description) || one.recipient || NO_RECIPIENT;
 const seriesOf = (one) => `${recipientOf(one)}${one.recipientRemoved ? " (removed)" : ""}`;

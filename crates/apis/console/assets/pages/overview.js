@@ -4,6 +4,7 @@ import { bytes, count } from "../format.js";
 import { may, mayShare, sharing } from "../permissions.js";
 import { activityCharts, activityGrid } from "./activity.js";
 import { capacity, healthNotice } from "./cluster.js";
+import { staleMirrorsCard } from "./table-mirror.js";
 
 function firstSteps() {
   const step = (title, ...text) => h("li", null, h("strong", null, title), h("p.muted", null, text));
@@ -28,6 +29,7 @@ export async function overviewPage() {
     heading("Overview"),
     healthNotice(info.health),
     info.health.notices && h("p", null, link(`Suggestions and notices (${info.health.notices.length})`, ["cluster"])),
+    info.health.reasons.some((reason) => reason.includes("lakeport table mirrors")) && later(staleMirrorsCard),
     stats([
       ["Shares", link(count(counts.shares), ["shares"])],
       ["Shared tables", count(counts.sharedTables)],

@@ -1,7 +1,7 @@
 import { admin, catalog } from "../api.js";
 import { catalogPath, deltaTable, findTable, folderUrl, formatOf, icebergTable, isDelta, isNamed, keyOf, namedTableAt, segmentsOf, sourceOf, splitUrl } from "../catalog.js";
 import { button, copyable } from "../dialog.js";
-import { actions, badge, card, empty, facts, fill, h, heading, later, linkButton, muted, notice, route, row, tabs } from "../dom.js";
+import { actions, badge, card, empty, errorNotice, facts, fill, h, heading, later, linkButton, muted, notice, route, row, tabs } from "../dom.js";
 import { bytes, count, plural, time } from "../format.js";
 import { grid } from "../grid.js";
 import { may, mayOpen, mayShare, permissionsOn } from "../permissions.js";
@@ -14,6 +14,7 @@ import { shareTable } from "./share-tables.js";
 import { tableAccess } from "./table-access.js";
 import { connection } from "./table-connect.js";
 import { changeType, dropTable, editDescriptions, undoImport } from "./table-edits.js";
+import { mirrorCard } from "./table-mirror.js";
 import { registerTable, renameTable } from "./table-names.js";
 import { tableReads } from "./table-reads.js";
 import { restoreButton } from "./table-restore.js";
@@ -166,7 +167,7 @@ async function tablePage(table, query) {
         mayRead && mayShare() && button("Share", () => shareTable(table), { style: "primary" }),
       ],
     }),
-    later(() => summary(table, uses, mayRead)),
+    later(() => Promise.all([summary(table, uses, mayRead), mayRead && mirrorCard(files, mayWrite).catch((error) => error.status > 501 && errorNotice(error))])),
     tabs(parts, segmentsOf(table), query),
   ]);
 }

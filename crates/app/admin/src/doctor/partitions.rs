@@ -28,9 +28,7 @@ pub(super) fn tables(
 ) -> Result<Vec<Table>, ReadError> {
     let mut tables = Vec::new();
     for table in view.tables(share.id, None, TABLES_PER_SHARE_MAX as usize)? {
-        let path = format!("{}/{}", table.schema, table.name).to_lowercase();
-        let is_wanted = wanted.is_empty() || wanted.iter().any(|name| name.to_lowercase() == path);
-        if is_wanted
+        if super::is_wanted(&table, wanted)
             && let TableSource::Uniform(source) = &table.source
             && let Ok(Some(found)) = CatalogTable::find(view, source)
             && let Ok(state) = found.state(At::Latest)

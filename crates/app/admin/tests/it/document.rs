@@ -291,6 +291,22 @@ fn declarations() -> Vec<(&'static str, &'static str, String, Value)> {
     routes.into_iter().map(request).collect()
 }
 
+fn mirrors() -> Vec<(&'static str, &'static str, String, Value)> {
+    let error = json!({"code": "AccessDenied", "message": "denied", "remedy": "allow it"});
+    let table = json!({"folder": "orders", "format": "delta", "source": "https://old/lake/orders",
+        "progress": "failed", "copied": false, "lagMs": 1, "vacuumAgeMs": 1, "error": error});
+    let report =
+        json!({"run": "a", "host": "etl", "follow": true, "intervalMs": 1, "tables": [table]});
+    let routes = [
+        ("/mirrors/{name}/report", report),
+        ("/tables/mirrored", json!({"bucket": "lake", "folder": "orders", "exact": true})),
+        ("/mirrors/{name}/end", json!({"folder": ""})),
+    ];
+    let request =
+        |(route, body): (&'static str, _)| ("POST", route, route.replace("{name}", "lake"), body);
+    routes.into_iter().map(request).collect()
+}
+
 async fn tables(world: &World) -> Vec<(&'static str, &'static str, String, Value)> {
     let bucket = CreateBucket {
         name: BucketName::new("lake").unwrap(),
@@ -340,6 +356,7 @@ async fn bodies_are_as_the_document_says() {
         .chain(crate::doctor::requests(&world, &issuer).await)
         .chain(tables(&world).await)
         .chain(crate::table_access::requests(&world).await)
+        .chain(mirrors())
         .chain(declarations())
         .chain(membership())
         .chain(audit())

@@ -215,6 +215,7 @@ impl World {
                 worker: lakeport_lifecycle::Worker::default(),
             }),
             audit: audit.clone(),
+            mirrors: lakeport_admin::Mirrors::new(Arc::clone(&gateway), engine.clone()),
             sharing: Arc::clone(&sharing),
             engine: engine.clone(),
             overrides: std::collections::BTreeMap::new(),

@@ -169,6 +169,12 @@ pub(crate) async fn run(args: &ConfigArgs, context: &Context) -> Result<(), Clie
     let query = [("warehouse", warehouse.as_str())];
     let vends = vends(&catalog.get(&["config"], &query).await?);
     let engine = args.engine();
+    if warehouse.contains('.') && matches!(engine, Engine::UnitySpark | Engine::Deltalake) {
+        return Err(ClientError::usage(
+            format!("{} can't address a Unity catalog with a dot in its name", engine.name()),
+            "register the Delta tables in a warehouse without a dot; their files can stay in this bucket",
+        ));
+    }
     let mut token = String::new();
     if engine.uses_unity() {
         if !vends {
@@ -286,7 +292,7 @@ fn select_lines(template: &str, conditions: &[(&str, bool)]) -> String {
 
 /// A warehouse's name as one that no engine wants in quotes.
 fn identifier(warehouse: &str) -> String {
-    let name = warehouse.replace('-', "_");
+    let name = warehouse.replace(['-', '.'], "_");
     if name.starts_with(|c: char| c.is_ascii_digit()) { format!("_{name}") } else { name }
 }
 
@@ -312,7 +318,7 @@ mod tests {
             url: "https://lake.example.net:9000/".into(),
             access_key: "AK".into(),
             secret_key: r#"a'b"c\{{KEY}}"#.into(),
-            ca_file: None,
+            ..Alias::default()
         };
         let config = config(engine, &alias, "2024-lake", vends, "t'").unwrap();
         assert!(!config.contains("{{NAME}}"), "{config}");

@@ -10,7 +10,6 @@ pub(crate) mod maintenance;
 mod maintenance_args;
 mod maintenance_run;
 mod maintenance_status;
-mod names;
 pub(crate) mod namespace;
 pub(crate) mod register;
 mod remove_delta;
@@ -26,6 +25,7 @@ pub(crate) use names::{Entry, Namespace, parse_entry, parse_warehouse};
 pub(crate) use table::EntryRoute;
 
 use super::ClientError;
+use lakeport_client::names;
 use serde_json::{Map, Value};
 
 fn parse_properties(option: &str, pairs: &[String]) -> Result<Map<String, Value>, ClientError> {

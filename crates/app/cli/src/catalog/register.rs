@@ -1,152 +1,29 @@
 //! `lakeport table register` for Delta tables: one folder, or all tables below a prefix.
 
-use super::Catalog;
-use super::names::{Entry, Namespace, parse_entry, parse_namespace};
+use super::names::{Namespace, parse_entry, parse_namespace};
 use crate::s3::S3;
 use crate::store::Store;
-use crate::table_access::plan_registration;
 use crate::table_path::{SCHEME, entry_at};
 use crate::{ClientError, Context, alias_of};
-use lakeport_diagnostics::{counted, shell_word};
+pub(crate) use lakeport_client::registration::url_of;
+use lakeport_client::registration::{self, Registration, Status, name_of};
+use lakeport_diagnostics::counted;
 use lakeport_table_read::{ListFrom, TableKind, TableRef, table_of_marker};
-use reqwest::Method;
-use serde::{Deserialize, Serialize};
-use serde_json::json;
 use std::collections::{BTreeMap, HashMap};
 
-/// The most tables that the catalog takes in one request.
-const BATCH: usize = 500;
 const LIST_PAGE: u32 = 1_000;
 
-/// A table and what its registration has done, or would do.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Registration {
-    pub(crate) name: String,
-    pub(crate) location: String,
-    #[serde(rename(serialize = "result"))]
-    pub(crate) status: Status,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    uuid: Option<String>,
-    /// Why it is skipped.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) reason: Option<String>,
-    /// The HTTP status of that refusal.
-    #[serde(skip_serializing)]
-    code: Option<u16>,
-    /// The path of the entry that has the location already.
-    #[serde(rename(deserialize = "registered-as", serialize = "registeredAs"))]
-    #[serde(skip_serializing_if = "Option::is_none")]
-    registered_as: Option<String>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub(crate) enum Status {
-    Registered,
-    Unchanged,
-    Skipped,
-}
-
-impl Registration {
-    pub(crate) fn new(name: &str, location: String) -> Self {
-        Self {
-            name: name.to_owned(),
-            location,
-            status: Status::Registered,
-            uuid: None,
-            reason: None,
-            code: None,
-            registered_as: None,
-        }
-    }
-
-    fn skipped(self, reason: String) -> Self {
-        Self { status: Status::Skipped, reason: Some(reason), ..self }
-    }
-
-    fn refusal(&self) -> ClientError {
-        let reason = self.reason.as_deref().unwrap_or_default();
-        match self.code.unwrap_or(400) {
-            403 => ClientError::refused(403, "ForbiddenException", reason),
-            404 => ClientError::refused(404, "NotFoundException", reason).with_remedy(
-                "check the location, or pass --prefix to register the tables below a folder",
-            ),
-            409 => ClientError::refused(409, "AlreadyExistsException", reason),
-            status => ClientError::refused(status, "ValidationException", reason),
-        }
-    }
-}
-
-/// How the catalog is asked.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Mode {
-    DryRun,
-    Existing,
-    /// The tables are about to be written.
-    New,
-}
-
-/// Sends the tables that are still to be registered, in batches, and replaces each by its result.
-pub(crate) async fn send(
-    catalog: &Catalog,
-    namespace: &Namespace,
-    tables: &mut [Registration],
-    mode: Mode,
-) -> Result<(), ClientError> {
-    let joined = catalog.joined(&namespace.warehouse, &namespace.levels).await?;
-    let mut path = vec![namespace.warehouse.as_str(), "namespaces", &joined, "register-delta"];
-    path.extend((mode == Mode::DryRun).then_some("dry-run"));
-    let mut open: Vec<_> =
-        tables.iter_mut().filter(|one| one.status == Status::Registered).collect();
-    for batch in open.chunks_mut(BATCH) {
-        let wanted = batch.iter().map(
-            |one| json!({"name": one.name, "location": one.location, "new": mode == Mode::New}),
-        );
-        let body = json!({"tables": wanted.collect::<Vec<_>>()});
-        let answer = catalog.change(Method::POST, &path, &[], &body).await?;
-        let results = Vec::<Registration>::deserialize(&answer["tables"]).ok();
-        let results = results.filter(|results| results.len() == batch.len());
-        let results =
-            results.ok_or_else(|| catalog.store().foreign(200, answer.to_string().as_bytes()))?;
-        for (table, result) in batch.iter_mut().zip(results) {
-            **table = result;
-        }
-    }
-    Ok(())
-}
-
-/// Checks the tables, registers them unless it is a dry run, and says who gains access.
+/// Registers the tables unless it is a dry run, and says if the warehouse will compact them.
 async fn register(
     namespace: &Namespace,
     tables: &mut [Registration],
     is_dry: bool,
     context: &Context,
 ) -> Result<(), ClientError> {
-    let catalog = context.catalog(&namespace.alias)?;
-    let checked = send(&catalog, namespace, tables, Mode::DryRun).await;
-    checked.map_err(|error| match error.code() {
-        "NoSuchNamespaceException" => {
-            let Namespace { alias, warehouse, .. } = namespace;
-            let path = shell_word(&format!("{alias}/{warehouse}/{}", namespace.rendered()));
-            error.with_remedy(&format!("run `lakeport table namespace create {path}`"))
-        }
-        "NoSuchEndpointException" => {
-            error.with_remedy("upgrade the store to register Delta tables")
-        }
-        _ => error,
-    })?;
-    let accepted = tables.iter().filter(|one| one.status == Status::Registered).map(|one| {
-        (one.location.clone(), Entry { namespace: namespace.clone(), name: one.name.clone() })
-    });
-    let accepted: Vec<_> = accepted.collect();
-    if accepted.is_empty() {
+    if !Box::pin(registration::register(namespace, tables, is_dry, context)).await? {
         return Ok(());
     }
-    let plan = Box::pin(plan_registration(&accepted, context)).await?;
-    if !is_dry {
-        send(&catalog, namespace, tables, Mode::Existing).await?;
-    }
-    plan.report(context);
+    let catalog = context.catalog(&namespace.alias)?;
     let settings = catalog.get(&["warehouses", &namespace.warehouse, "maintenance"], &[]).await;
     if settings.is_ok_and(|all| all["configuration"]["icebergCompaction"]["status"] == "enabled") {
         context.out.note(
@@ -170,10 +47,6 @@ fn parse_folder(word: &str, alias: &str) -> Result<TableRef, ClientError> {
     };
     let (bucket, prefix) = path.split_once('/').unwrap_or((path, ""));
     Ok(TableRef::new(bucket, prefix))
-}
-
-pub(crate) fn url_of(folder: &TableRef) -> String {
-    format!("{SCHEME}{}/{}", folder.bucket, folder.prefix).trim_end_matches('/').to_owned()
 }
 
 /// Registers the table in one folder.
@@ -297,15 +170,6 @@ async fn candidates(
     Ok(tables)
 }
 
-/// The name of the table at a path below the prefix: its folders, joined by underscores.
-fn name_of(root: &TableRef, path: &str) -> String {
-    match path.trim_end_matches('/') {
-        "" if root.prefix.is_empty() => root.bucket.clone(),
-        "" => root.prefix.rsplit('/').next().unwrap_or_default().to_owned(),
-        path => path.replace('/', "_"),
-    }
-}
-
 /// Lists a folder, and returns the paths of the tables in it. The files of a Delta table are skipped once its log is seen.
 async fn find_tables(s3: &S3, root: &TableRef) -> Result<BTreeMap<String, TableKind>, ClientError> {
     let prefix = &root.key("");
@@ -343,13 +207,6 @@ async fn find_tables(s3: &S3, root: &TableRef) -> Result<BTreeMap<String, TableK
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn names_come_from_folders() {
-        let root = TableRef::new("b", "raw/sales");
-        let names = ["", "orders/", "eu/orders/"].map(|path| name_of(&root, path));
-        assert_eq!(names, ["sales", "orders", "eu_orders"]);
-    }
 
     #[test]
     fn folders_are_in_the_store_of_the_warehouse() {

@@ -6,7 +6,6 @@ pub(crate) use super::shared::Uses;
 use super::shared::shares_of;
 use super::{Catalog, or_existing, parse_properties, register, remove_delta};
 use crate::admin::{items, text};
-use crate::table_access::plan_rename;
 use crate::table_browse::TableArg;
 use crate::table_path::{
     catalog_table, delta_entry, explain_unregistered, unregistered_delta, view_of,
@@ -14,6 +13,7 @@ use crate::table_path::{
 use crate::target::check_word;
 use crate::{Advice, ClientError, Context};
 use clap::{ArgGroup, Args};
+use lakeport_client::outlook::plan_rename;
 use lakeport_table_import::{check_version, iceberg_version};
 use reqwest::Method;
 use serde::Serialize;
@@ -68,7 +68,7 @@ pub(crate) struct RenameArgs {
 #[command(
     override_usage = "lakeport table register ALIAS/WAREHOUSE/NAMESPACE/TABLE --location s3://... [--dry-run]
        lakeport table register ALIAS/WAREHOUSE/NAMESPACE --prefix s3://... [--dry-run]
-       lakeport table register ALIAS/WAREHOUSE/NAMESPACE/TABLE --metadata-location s3://... [--ignore-existing]",
+       lakeport table register ALIAS/WAREHOUSE/NAMESPACE/TABLE --metadata-location s3://... [--ignore-existing | --overwrite]",
     before_help = "Examples:
   lakeport table register here/lake/sales/orders --location s3://analytics/orders
   lakeport table register here/lake/sales --prefix s3://analytics/gold --dry-run
@@ -90,6 +90,9 @@ pub(crate) struct RegisterArgs {
     /// Metadata file of an Iceberg table whose files are in the warehouse
     #[arg(long, short = 'l', value_name = "s3://...", group = "source")]
     metadata_location: Option<String>,
+    /// If this Iceberg table is registered already, move it to the metadata file; its shares and grants stay
+    #[arg(long, conflicts_with_all = ["location", "prefix", "ignore_existing"])]
+    overwrite: bool,
     /// Check the Delta tables and print who would gain access; register nothing
     #[arg(long, conflicts_with = "metadata_location")]
     dry_run: bool,
@@ -332,7 +335,9 @@ pub(crate) async fn register(args: &RegisterArgs, context: &Context) -> Result<(
     let (catalog, route) = EntryRoute::open(&table, "tables", context).await?;
     let [warehouse, namespaces, joined, _] = route.list();
     let path = [warehouse, namespaces, joined, "register"];
-    let requested = json!({ "name": table.name, "metadata-location": args.metadata_location });
+    let requested = json!({
+        "name": table.name, "metadata-location": args.metadata_location, "overwrite": args.overwrite,
+    });
     let made = catalog.change(Method::POST, &path, &[], &requested).await;
     let path = route.path();
     let look = catalog.get(&path, &[]);

@@ -21,6 +21,7 @@ struct Facts<'a> {
     partitions: String,
     /// The lines that only this format has, with their labels.
     others: Vec<(&'static str, String)>,
+    mirror: Vec<(&'static str, String)>,
 }
 
 impl Facts<'_> {
@@ -36,14 +37,20 @@ impl Facts<'_> {
             ("Rows", self.rows),
             ("Partitioned by", self.partitions),
         ];
-        let filled = common.into_iter().chain(self.others).filter(|(_, value)| !value.is_empty());
+        let all = common.into_iter().chain(self.others).chain(self.mirror);
+        let filled = all.filter(|(_, value)| !value.is_empty());
         let lines = filled.map(|(label, value)| format!("{label}: {}", escaped(&value, &[])));
         Vec::from_iter(lines.chain(definition_lines(metadata, schema))).join("\n")
     }
 }
 
-/// `table` is the catalog's response.
-pub(crate) fn iceberg_text(name: &str, table: &Value, statistics: &TableStatistics) -> String {
+/// `table` is the catalog's response, and `mirror` has the lines about its mirror.
+pub(crate) fn iceberg_text(
+    name: &str,
+    table: &Value,
+    statistics: &TableStatistics,
+    mirror: Vec<(&'static str, String)>,
+) -> String {
     let metadata = &table["metadata"];
     let snapshot = current(metadata, "snapshots", "current-snapshot-id", "snapshot-id");
     let updated = statistics.updated_at.as_deref().map(local);
@@ -67,6 +74,7 @@ pub(crate) fn iceberg_text(name: &str, table: &Value, statistics: &TableStatisti
             ("Metadata file", text(table, "metadata-location")),
             ("Snapshots", items(metadata, "snapshots").len().to_string()),
         ],
+        mirror,
     };
     facts.text(metadata, &current(metadata, "schemas", "current-schema-id", "schema-id"))
 }
@@ -77,6 +85,7 @@ pub(crate) fn delta_text(
     catalog_id: Option<&str>,
     table: &TableDescription,
     statistics: &TableStatistics,
+    mirror: Vec<(&'static str, String)>,
 ) -> String {
     let facts = Facts {
         name,
@@ -89,6 +98,7 @@ pub(crate) fn delta_text(
         rows: rows(statistics),
         partitions: table.partition_columns.join(", "),
         others: vec![("Features", table.features.join(", "))],
+        mirror,
     };
     let schema = serde_json::from_str(&table.schema_string).unwrap_or_default();
     facts.text(&json!({ "properties": table.properties }), &schema)
@@ -210,7 +220,7 @@ mod tests {
 
     #[test]
     fn at_a_glance() {
-        let text = iceberg_text("tpch.orders", &table(), &TableStatistics::default());
+        let text = iceberg_text("tpch.orders", &table(), &TableStatistics::default(), Vec::new());
         for line in [
             "Table: tpch.orders",
             "Metadata file: s3://lake/t/metadata/2.json",
@@ -231,11 +241,13 @@ mod tests {
         let mut table = table();
         table["metadata"]["current-snapshot-id"] = Value::Null;
         assert!(
-            iceberg_text("t", &table, &TableStatistics::default()).contains("\nRows: none yet\n")
+            iceberg_text("t", &table, &TableStatistics::default(), Vec::new())
+                .contains("\nRows: none yet\n")
         );
         table["metadata"]["current-snapshot-id"] = json!(-1);
         assert!(
-            iceberg_text("t", &table, &TableStatistics::default()).contains("\nRows: none yet\n")
+            iceberg_text("t", &table, &TableStatistics::default(), Vec::new())
+                .contains("\nRows: none yet\n")
         );
     }
 }

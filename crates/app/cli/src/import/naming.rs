@@ -1,9 +1,9 @@
 //! Finds the folder of an imported Delta table, and gives a new table its name in the catalog.
 
-use crate::catalog::register::{Mode, Registration, Status, send, url_of};
 use crate::catalog::{Entry, EntryRoute, parse_entry};
 use crate::table_path::{delta_entry, is_empty};
 use crate::{ClientError, Context};
+use lakeport_client::registration::{Mode, Registration, Status, send, url_of};
 use lakeport_diagnostics::shell_word;
 use lakeport_table_read::TableRef;
 use reqwest::Method;

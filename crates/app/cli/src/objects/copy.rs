@@ -4,33 +4,38 @@ use super::Remote;
 use crate::admin::human_bytes;
 use crate::alias_file::AliasFile;
 use crate::import::Progress;
+use crate::s3::PART_BYTES;
 use crate::{ClientError, Context};
 use clap::Args;
-use futures::{StreamExt, TryStreamExt, stream};
+use futures::TryStreamExt;
 use lakeport_diagnostics::counted;
 use lakeport_table_read::{Content, LocalFile};
+use lakeport_transfer::{cp, engine};
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::fs::{self, Permissions};
 use std::io::{self, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
+use tokio::sync::Semaphore;
 
 /// Files of one command: their names are held in memory.
 const FILES_MAX: usize = 1_000_000;
-/// Downloads at a time.
-const AT_ONCE: usize = 4;
+/// The upload of a large file holds so many parts in memory, and counts as that many files.
+const PARTS_AT_ONCE: u16 = 4;
 
-/// Copy files to the store, or objects from it
+/// Copy files to a store, from it, or between stores
 #[derive(Args)]
 #[command(
     before_help = "Examples:
   lakeport cp sales.csv here/analytics/exports/
   lakeport cp -r exports here/analytics/
-  lakeport cp here/analytics/exports/sales.csv .",
+  lakeport cp here/analytics/exports/sales.csv .
+  lakeport cp -r old/landing/2026/ here/landing/2026/",
     after_help = "A name that begins with an alias is in that store; write ./NAME for a local file of such a name. With \
                   --recursive, SOURCE is copied as a folder into TARGET, and SOURCE/ copies only its contents. Existing \
-                  files and objects are replaced."
+                  files and objects are replaced. Between stores, an object keeps its content type and metadata; within \
+                  one store, the server copies it. If only some files fail, each is named, and the exit code is 9."
 )]
 pub struct CopyArgs {
     /// Files, objects or folders; - is standard input
@@ -41,6 +46,9 @@ pub struct CopyArgs {
     /// Copy folders with everything in them
     #[arg(long, short)]
     recursive: bool,
+    /// Files to copy at a time
+    #[arg(long, default_value_t = 16, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=256))]
+    parallel: u16,
 }
 
 enum Location {
@@ -53,6 +61,19 @@ struct Item {
     /// Its path below the target, if that is a folder.
     name: String,
     size: u64,
+}
+
+impl cp::File for Item {
+    fn name(&self) -> String {
+        match &self.from {
+            Location::Local(path) => path.display().to_string(),
+            Location::Remote(remote) => remote.to_string(),
+        }
+    }
+
+    fn size(&self) -> u64 {
+        self.size
+    }
 }
 
 fn local_error(path: &Path) -> impl Fn(io::Error) -> ClientError + use<> {
@@ -94,26 +115,34 @@ pub(super) async fn run(args: CopyArgs, context: &Context) -> Result<(), ClientE
                 found.local(input.insert(read_input().await?).path(), "-", false)?
             }
             (Location::Local(path), _) => found.local(&path, source, args.recursive)?,
-            (Location::Remote(remote), _) => found.remote(remote, source, args.recursive).await?,
+            (Location::Remote(remote), _) => {
+                let s3 = engine::open_source(&remote.alias, None, context)?;
+                found.remote(Remote { s3, ..remote }, source, args.recursive).await?;
+            }
         }
     }
     let is_into_folder = is_into_folder || found.has_folder || args.sources.len() > 1;
-    let n_files = found.items.len();
-    let bytes = found.items.iter().map(|item| item.size).sum();
-    let progress = Progress::new(bytes, context.out);
-    let add = |bytes| progress.add(bytes);
-    match &target {
-        Location::Local(path) => to_files(found.items, path, is_into_folder, &add).await?,
-        Location::Remote(remote) => to_objects(found.items, remote, is_into_folder, &add).await?,
-    }
+    let progress = Progress::new(found.items.iter().map(|item| item.size).sum(), context.out);
+    let run = Run {
+        items: &found.items,
+        is_into_folder,
+        parallel: args.parallel,
+        context,
+        progress: &|bytes| progress.add(bytes),
+    };
+    let cp::Totals { files, bytes, failed } = match &target {
+        Location::Local(path) => run.write_files(path).await?,
+        Location::Remote(remote) => run.write_objects(remote).await?,
+    };
     drop(progress);
-    let files = counted(n_files as u64, "file");
-    let text = format!("Copied {files}, {}.", human_bytes(bytes));
-    context.out.done(
-        "Copy",
-        &json!({ "target": args.target, "files": n_files, "bytes": bytes }),
-        &text,
-    )
+    let text = format!("Copied {}, {}.", counted(files, "file"), human_bytes(bytes));
+    let result = json!({ "target": args.target, "files": files, "bytes": bytes, "failed": failed });
+    context.out.done("Copy", &result, &text)?;
+    if failed > 0 {
+        let message = format!("{failed} of {} files could not be copied", files + failed);
+        return Err(ClientError::ChecksFailed(message));
+    }
+    Ok(())
 }
 
 /// Parts are signed and may be sent again, so the input goes to a temporary file first.
@@ -266,79 +295,90 @@ pub(super) async fn download(
     sink.flush().map_err(failed)
 }
 
-async fn to_files(
-    items: Vec<Item>,
-    target: &Path,
-    is_folder: bool,
-    progress: &dyn Fn(u64),
-) -> Result<(), ClientError> {
-    let leaves_folder =
-        |item: &&Item| item.name.split('/').any(|part| matches!(part, "" | "." | ".."));
-    if let Some(item) = items.iter().filter(|_| is_folder).find(leaves_folder) {
-        let message = format!(
-            "the key '{}' has an empty, '.' or '..' segment, so it is not a file name",
-            item.name
-        );
-        return Err(ClientError::usage(
-            message,
-            "copy the other objects one by one, or remove this one",
-        ));
-    }
-    let downloads = items.iter().map(|item| async move {
-        let Location::Remote(from) = &item.from else {
-            return Ok(());
-        };
-        let path = if is_folder { target.join(&item.name) } else { target.to_owned() };
-        let failed = local_error(&path);
-        let rendered = path.display().to_string();
-        let existing = fs::symlink_metadata(&path).ok();
-        if existing.as_ref().is_some_and(|found| !found.is_file()) {
-            // A link or a device, which must not be replaced.
-            return download(
-                from,
-                &mut fs::File::create(&path).map_err(failed)?,
-                &rendered,
-                progress,
-            )
-            .await;
-        }
-        let folder =
-            path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
-        fs::create_dir_all(folder).map_err(&failed)?;
-        // The file appears only when it is complete. The umask applies to its mode.
-        let file =
-            tempfile::Builder::new().permissions(Permissions::from_mode(0o666)).tempfile_in(folder);
-        let mut file = file.map_err(&failed)?;
-        if let Some(existing) = existing {
-            file.as_file().set_permissions(existing.permissions()).map_err(&failed)?;
-        }
-        download(from, &mut file, &rendered, progress).await?;
-        file.persist(&path).map(drop).map_err(|error| failed(error.error))
-    });
-    stream::iter(downloads).buffer_unordered(AT_ONCE).try_collect().await
+/// The copies of one command.
+struct Run<'a> {
+    items: &'a [Item],
+    is_into_folder: bool,
+    parallel: u16,
+    context: &'a Context,
+    progress: &'a (dyn Fn(u64) + Sync),
 }
 
-async fn to_objects(
-    items: Vec<Item>,
-    target: &Remote,
-    is_folder: bool,
-    progress: &(dyn Fn(u64) + Sync),
-) -> Result<(), ClientError> {
-    let mut files = Vec::new();
-    for Item { from, name, size } in items {
-        let key = if is_folder { format!("{}{name}", target.folder()) } else { target.key.clone() };
-        match from {
-            Location::Local(path) => files.push((Content::of_file(path, size), key)),
-            Location::Remote(from) => {
-                let failed = |error| ClientError::local("a temporary file", error);
-                let mut file = LocalFile::anonymous(&std::env::temp_dir()).map_err(failed)?;
-                download(&from, &mut file, "a temporary file", &|_| {}).await?;
-                target
-                    .s3
-                    .upload(&target.bucket, &[(Content::of_local(file), key)], progress)
-                    .await?;
-            }
+impl Run<'_> {
+    async fn write_files(&self, target: &Path) -> Result<cp::Totals, ClientError> {
+        let leaves_folder =
+            |item: &&Item| item.name.split('/').any(|part| matches!(part, "" | "." | ".."));
+        if let Some(item) = self.items.iter().filter(|_| self.is_into_folder).find(leaves_folder) {
+            let message = format!(
+                "the key '{}' has an empty, '.' or '..' segment, so it is not a file name",
+                item.name
+            );
+            return Err(ClientError::usage(
+                message,
+                "copy the other objects one by one, or remove this one",
+            ));
         }
+        let copy = async |item: &Item| {
+            let Location::Remote(from) = &item.from else {
+                return Ok(());
+            };
+            let path =
+                if self.is_into_folder { target.join(&item.name) } else { target.to_owned() };
+            download_file(from, &path, self.progress).await
+        };
+        cp::each(self.items, self.parallel.into(), self.context.out, copy).await
     }
-    target.s3.upload(&target.bucket, &files, progress).await
+
+    async fn write_objects(&self, target: &Remote) -> Result<cp::Totals, ClientError> {
+        let copier = cp::Copier::new(&target.s3, self.parallel.into());
+        let uploads = Semaphore::new(self.parallel.into());
+        let copy = async |Item { from, name, size }: &Item| {
+            let key = if self.is_into_folder {
+                format!("{}{name}", target.folder())
+            } else {
+                target.key.clone()
+            };
+            match from {
+                Location::Local(path) => {
+                    let n_parts = if *size > PART_BYTES { PARTS_AT_ONCE } else { 1 };
+                    let _memory = uploads.acquire_many(n_parts.min(self.parallel).into()).await;
+                    let file = [(Content::of_file(path.clone(), *size), key)];
+                    target.s3.upload(&target.bucket, &file, self.progress).await
+                }
+                Location::Remote(from) => {
+                    let path = format!("{}/{}", from.bucket, from.key);
+                    let to = format!("{}/{key}", target.bucket);
+                    copier.copy(&from.s3, &path, *size, &to, self.progress).await
+                }
+            }
+        };
+        cp::each(self.items, self.parallel.into(), self.context.out, copy).await
+    }
+}
+
+async fn download_file(
+    from: &Remote,
+    path: &Path,
+    progress: &dyn Fn(u64),
+) -> Result<(), ClientError> {
+    let failed = local_error(path);
+    let rendered = path.display().to_string();
+    let existing = fs::symlink_metadata(path).ok();
+    if existing.as_ref().is_some_and(|found| !found.is_file()) {
+        // A link or a device, which must not be replaced.
+        let mut file = fs::File::create(path).map_err(failed)?;
+        return download(from, &mut file, &rendered, progress).await;
+    }
+    let folder =
+        path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    fs::create_dir_all(folder).map_err(&failed)?;
+    // The file appears only when it is complete. The umask applies to its mode.
+    let file =
+        tempfile::Builder::new().permissions(Permissions::from_mode(0o666)).tempfile_in(folder);
+    let mut file = file.map_err(&failed)?;
+    if let Some(existing) = existing {
+        file.as_file().set_permissions(existing.permissions()).map_err(&failed)?;
+    }
+    download(from, &mut file, &rendered, progress).await?;
+    file.persist(path).map(drop).map_err(|error| failed(error.error))
 }

@@ -47,7 +47,7 @@ pub enum ObjectCommand {
         #[arg(long, short)]
         recursive: bool,
     },
-    /// Copy files to the store, or objects from it
+    /// Copy files to a store, from it, or between stores
     Cp(copy::CopyArgs),
     /// Write objects to standard output
     #[command(before_help = "Examples:\n  lakeport cat here/analytics/exports/sales.csv")]

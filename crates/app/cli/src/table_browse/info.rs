@@ -1,6 +1,6 @@
 //! `lakeport table info`.
 
-use super::{TableArg, add_statistics, folder_instead};
+use super::{TableArg, add_statistics, folder_instead, mirrors};
 use crate::api::Api;
 use crate::catalog::table_text::{delta_text, iceberg_text};
 use crate::catalog::{Entry, EntryRoute, parse_entry};
@@ -60,7 +60,11 @@ async fn of_iceberg(
     let route = EntryRoute::of(&catalog, entry, "tables").await?;
     let mut loaded = catalog.get(&route.path(), &[]).await?;
     let statistics = statistics(store, table).await?;
-    let text = iceberg_text(&entry.rendered(), &loaded, &statistics);
+    let location = loaded["metadata"]["location"].as_str().unwrap_or_default();
+    let mirror = mirrors::at(store, location, context).await;
+    let text =
+        iceberg_text(&entry.rendered(), &loaded, &statistics, mirrors::fields(mirror.as_ref()));
+    loaded["mirror"] = json!(mirror);
     loaded["format"] = json!("iceberg");
     loaded["location"] = loaded["metadata"]["location"].clone();
     loaded["catalogId"] = loaded["metadata"]["table-uuid"].clone();
@@ -84,8 +88,11 @@ async fn of_delta(
     }
     let mut object = json!(described);
     object["catalogId"] = json!(catalog_id);
+    let mirror = mirrors::at(store, &described.location, context).await;
+    object["mirror"] = json!(mirror);
     add_statistics(&mut object, &statistics);
-    let text = || delta_text(name, catalog_id, &described, &statistics);
+    let mirror = mirrors::fields(mirror.as_ref());
+    let text = || delta_text(name, catalog_id, &described, &statistics, mirror);
     context.out.result("DeltaTable", &object, text)
 }
 

@@ -3,7 +3,6 @@
 use super::S3;
 use super::transport::Request;
 use crate::ClientError;
-use crate::store::harmless;
 use bytes::Bytes;
 use percent_encoding::percent_decode_str;
 use reqwest::Method;
@@ -40,7 +39,7 @@ struct Buckets {
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Level {
+struct Entries {
     #[serde(default)]
     contents: Vec<Entry>,
     #[serde(default)]
@@ -73,9 +72,8 @@ impl S3 {
     }
 
     async fn document<T: DeserializeOwned>(&self, request: &Request) -> Result<T, ClientError> {
-        let store = self.transport.store();
-        let body = store.body(self.transport.send(request).await?).await.map_err(harmless)?;
-        quick_xml::de::from_reader(&body[..]).map_err(|_| store.foreign(200, &body))
+        let body = self.fetch(request).await?;
+        quick_xml::de::from_reader(&body[..]).map_err(|_| self.store().foreign(200, &body))
     }
 
     pub async fn buckets(&self, token: Option<&str>) -> Result<Page, ClientError> {
@@ -102,7 +100,7 @@ impl S3 {
             ("delimiter", (!is_recursive).then_some("/")),
             ("continuation-token", token),
         ];
-        let level: Level =
+        let level: Entries =
             self.document(&request(Method::GET, format!("/{bucket}/"), &query)).await?;
         let mut entries: Vec<Entry> =
             level.contents.into_iter().chain(level.common_prefixes).collect();

@@ -2,7 +2,7 @@
 
 use super::S3;
 use super::buckets::request;
-use super::transport::S3Error;
+use super::failure::S3Error;
 use crate::ClientError;
 use lakeport_table_read::{SourceEncryption, Sse};
 use reqwest::Method;
@@ -86,8 +86,7 @@ impl S3 {
     pub(super) async fn default_encryption(&self, bucket: &str) -> Option<Sse> {
         let query = [("encryption", Some(""))];
         let request = request(Method::GET, format!("/{bucket}/"), &query);
-        let response = self.transport.send(&request).await.ok()?;
-        let body = self.transport.store().body(response).await.ok()?;
+        let body = self.fetch(&request).await.ok()?;
         let configuration: Configuration = quick_xml::de::from_reader(&body[..]).ok()?;
         let default = configuration.rule.default;
         Some(sse_of(&default.algorithm, default.key_id.as_deref()))

@@ -5,10 +5,10 @@
 
 use super::S3;
 use super::buckets::request;
-use super::transport::{Request, S3Error};
+use super::failure::S3Error;
+use super::transport::Request;
 use super::versions::{decode_key, parse_time_ms};
 use crate::ClientError;
-use crate::store::harmless;
 use lakeport_checksum::s3::Md5;
 use lakeport_table_read::{ListFrom, ListPage, ObjectFacts};
 use lakeport_types::TimestampMs;
@@ -24,6 +24,15 @@ struct Listing {
     next_continuation_token: Option<String>,
     #[serde(default)]
     contents: Vec<Listed>,
+    #[serde(default)]
+    common_prefixes: Vec<CommonPrefix>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct CommonPrefix {
+    /// Percent-encoded.
+    prefix: String,
 }
 
 #[derive(Deserialize)]
@@ -46,28 +55,56 @@ enum Deletion {
     Error(S3Error),
 }
 
+/// One page of a listing.
+pub struct Level {
+    pub objects: Vec<ObjectFacts>,
+    /// The prefixes that stand for the keys in subfolders. Each ends with a slash.
+    pub folders: Vec<String>,
+    /// `None` for the last page.
+    pub next_token: Option<String>,
+}
+
 impl S3 {
+    /// Requests a page, and returns it with its text.
+    async fn listing(
+        &self,
+        from: &ListFrom<'_>,
+        token: Option<&str>,
+    ) -> Result<(Listing, Vec<u8>), ClientError> {
+        let max_keys = from.max.to_string();
+        let query = [
+            ("list-type", Some("2")),
+            ("encoding-type", Some("url")),
+            ("max-keys", Some(max_keys.as_str())),
+            ("prefix", Some(from.prefix)),
+            ("delimiter", (!from.is_recursive).then_some("/")),
+            ("start-after", Some(from.after).filter(|after| !after.is_empty() && token.is_none())),
+            ("continuation-token", token),
+        ];
+        let body = self.fetch(&request(Method::GET, format!("/{}/", from.bucket), &query)).await?;
+        let listing = quick_xml::de::from_reader(&body[..]);
+        Ok((listing.map_err(|_| self.store().foreign(200, &body))?, body))
+    }
+
+    /// Lists one page as the store cuts it, which may be empty although more follow.
+    pub async fn page(
+        &self,
+        from: &ListFrom<'_>,
+        token: Option<&str>,
+    ) -> Result<Level, ClientError> {
+        let (listing, body) = self.listing(from, token).await?;
+        listing.level().ok_or_else(|| self.store().foreign(200, &body))
+    }
+
     /// Lists one page, always including the keys in subfolders.
     pub async fn list(&self, from: &ListFrom<'_>) -> Result<ListPage, ClientError> {
-        let store = self.transport.store();
-        let max_keys = from.max.to_string();
-        let mut start = ("start-after", from.after.to_owned());
+        let from = ListFrom { is_recursive: true, ..from.clone() };
+        let mut token: Option<String> = None;
         loop {
-            let query = [
-                ("list-type", Some("2")),
-                ("encoding-type", Some("url")),
-                ("max-keys", Some(max_keys.as_str())),
-                ("prefix", Some(from.prefix)),
-                (start.0, (!start.1.is_empty()).then_some(start.1.as_str())),
-            ];
-            let request = request(Method::GET, format!("/{}/", from.bucket), &query);
-            let response = self.transport.send(&request).await?;
-            let body = store.body(response).await.map_err(harmless)?;
-            let invalid = || store.foreign(200, &body);
-            let listing: Listing = quick_xml::de::from_reader(&body[..]).map_err(|_| invalid())?;
-            match listing.token_after_empty_page() {
-                Some(token) => start = ("continuation-token", token),
-                None => return listing.page().ok_or_else(invalid),
+            let (listing, body) = self.listing(&from, token.as_deref()).await?;
+            token = listing.token_after_empty_page();
+            if token.is_none() {
+                return listing.page().ok_or_else(|| self.store().foreign(200, &body));
             }
         }
     }
@@ -108,7 +145,7 @@ impl S3 {
             headers,
             body: body.into(),
         };
-        let body = store.body(self.transport.send(&request).await?).await?;
+        let body = self.fetch(&request).await?;
         let deletion = quick_xml::de::from_reader::<_, Deletion>(&body[..]);
         deletion.map_err(|_| store.foreign(200, &body))?.check()
     }
@@ -121,9 +158,9 @@ impl Listing {
         token.filter(|token| self.is_truncated && self.contents.is_empty() && !token.is_empty())
     }
 
-    /// `None` if any of it is invalid: an object that is left out would pass for deleted.
-    fn page(self) -> Option<ListPage> {
-        let objects = self.contents.into_iter().map(|object| {
+    /// `None` if any of them is invalid: an object that is left out would pass for deleted.
+    fn objects(&self) -> Option<Vec<ObjectFacts>> {
+        let objects = self.contents.iter().map(|object| {
             Some(ObjectFacts {
                 key: decode_key(&object.key)?,
                 size: object.size,
@@ -131,9 +168,22 @@ impl Listing {
                 identity: identity(&object.e_tag),
             })
         });
-        let objects: Vec<ObjectFacts> = objects.collect::<Option<_>>()?;
+        objects.collect()
+    }
+
+    fn page(self) -> Option<ListPage> {
+        let objects = self.objects()?;
         let next_after = if self.is_truncated { Some(objects.last()?.key.clone()) } else { None };
         Some(ListPage { objects, next_after, ..ListPage::default() })
+    }
+
+    fn level(self) -> Option<Level> {
+        let objects = self.objects()?;
+        let folders = self.common_prefixes.iter().map(|folder| decode_key(&folder.prefix));
+        let folders = folders.collect::<Option<_>>()?;
+        let token = self.next_continuation_token.filter(|token| !token.is_empty());
+        let next_token = if self.is_truncated { Some(token?) } else { None };
+        Some(Level { objects, folders, next_token })
     }
 }
 
@@ -150,7 +200,7 @@ impl Deletion {
 }
 
 /// Stands for the content of the object with this `ETag`.
-pub(super) fn identity(tag: &str) -> u64 {
+pub fn identity(tag: &str) -> u64 {
     let hash = blake3::hash(tag.as_bytes());
     let first = hash.as_bytes().first_chunk::<8>();
     first.map_or(0, |bytes| u64::from_le_bytes(*bytes))

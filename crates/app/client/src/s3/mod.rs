@@ -1,40 +1,39 @@
 //! The S3 client of the commands that write tables or copy files.
 //!
-//! `object_store` reads and writes objects. Its requests go through [`transport`], which signs them and sends them to the
-//! alias, so it never uses another host, or credentials from the environment. Listings and deletions are in [`keys`]:
-//! they must keep every key exactly, which `object_store` does not.
+//! `object_store` reads and writes objects, and retries every request ([`retry`]). All go through [`transport`], which signs
+//! them and sends them to the alias, so it never uses another store, or credentials from the environment. Listings and
+//! deletions are in [`keys`]: they must keep every key exactly, which `object_store` does not.
 
 mod buckets;
+mod download;
 mod encryption;
+mod failure;
 mod keys;
 mod request;
+mod retry;
 mod tables;
-mod transfer;
 mod transport;
 mod upload;
 mod versions;
 mod xml;
 
 pub use buckets::{Entry, Page};
+pub use download::Download;
+pub use keys::{Level, identity};
 pub use tables::RemoteTables;
-pub use transfer::{Multipart, Transfer};
 pub use transport::Request;
 pub use upload::{PART_BYTES, PARTS_MAX};
 pub use versions::{Version, Versions, decode_key, parse_time_ms};
 pub use xml::Element;
 
 use crate::ClientError;
-use crate::store::{REGION, Store, encode};
+use crate::store::{Store, encode};
 use bytes::Bytes;
-use futures::{Stream, TryStreamExt};
 use object_store::aws::AmazonS3;
 use object_store::path::Path;
-use object_store::{ClientOptions, GetOptions, GetResult, ObjectStore, PutMode, RetryConfig};
-use std::time::Duration;
-use transport::{S3Error, Transport};
+use object_store::{ClientOptions, ObjectStore, PutMode, RetryConfig};
+use transport::Transport;
 
-/// How often a download resumes after its response broke off: nodes may stop while a file is read.
-const RESUMES_MAX: usize = 5;
 /// Far above the limits of S3, and below the length of a URL at which `object_store` panics.
 const NAME_BYTES_MAX: usize = 4_096;
 
@@ -49,44 +48,6 @@ impl S3 {
         Self { transport: Transport::new(store) }
     }
 
-    /// The bytes of an object of any size.
-    pub async fn read(
-        &self,
-        bucket: &str,
-        key: &str,
-    ) -> Result<impl Stream<Item = Result<Bytes, ClientError>>, ClientError> {
-        let object = self.open(bucket, key, GetOptions::default()).await?;
-        Ok(object.into_stream().map_err(|e| self.explain(&e)))
-    }
-
-    /// `None` if the object does not exist.
-    pub async fn size(&self, bucket: &str, key: &str) -> Result<Option<u64>, ClientError> {
-        let options = GetOptions { head: true, ..GetOptions::default() };
-        match self.open(bucket, key, options).await {
-            Ok(object) => Ok(Some(object.meta.size)),
-            // A response to HEAD has no error document.
-            Err(ClientError::Foreign { status: 404, .. }) => Ok(None),
-            Err(error) => Err(error),
-        }
-    }
-
-    /// Starts reading an object.
-    async fn open(
-        &self,
-        bucket: &str,
-        key: &str,
-        options: GetOptions,
-    ) -> Result<GetResult, ClientError> {
-        let client = self.client(bucket, RESUMES_MAX)?;
-        let path = path_of(key)?;
-        let is_head = options.head;
-        let opened = client.get_opts(&path, options).await;
-        opened.map_err(|e| match self.explain(&e) {
-            ClientError::Foreign { status: 403, .. } if is_head => S3Error::denied(),
-            error => error,
-        })
-    }
-
     /// Writes an object in one request.
     pub async fn put(
         &self,
@@ -95,42 +56,28 @@ impl S3 {
         bytes: Bytes,
         mode: PutMode,
     ) -> Result<(), ClientError> {
-        let client = self.client(bucket, 0)?;
+        let client = self.client(bucket)?;
         let path = path_of(key)?;
         let written = client.put_opts(&path, bytes.into(), mode.into()).await;
         written.map(drop).map_err(|e| self.explain(&e))
     }
 
-    /// The client of a bucket. It retries no failed request, as that is the job of the transport.
-    fn client(&self, bucket: &str, n_resumes: usize) -> Result<AmazonS3, ClientError> {
+    /// The client that writes to a bucket. It has no retries of its own, as the transport has them.
+    fn client(&self, bucket: &str) -> Result<AmazonS3, ClientError> {
         check_length("bucket name", bucket)?;
-        let store = self.transport.store();
-        let retry = RetryConfig {
-            max_retries: n_resumes,
-            retry_timeout: Duration::MAX,
-            ..RetryConfig::default()
-        };
-        let built = lakeport_http::s3_builder(self.transport.clone())
-            .with_endpoint(store.url().as_str())
-            .with_region(REGION)
+        let built = transport::builder(self.store(), self.transport.clone())
             // Encoded like a key, and once more because it becomes part of URLs as it is.
             .with_bucket_name(encode(&encode(bucket)))
-            // Without a key the builder would set up the instance metadata service.
-            .with_access_key_id(&store.alias().access_key)
-            .with_secret_access_key(&store.alias().secret_key)
-            .with_skip_signature(true)
             .with_client_options(
                 ClientOptions::new().with_default_content_type("application/octet-stream"),
             )
-            .with_retry(retry)
+            .with_retry(RetryConfig { max_retries: 0, ..RetryConfig::default() })
             .build();
         built.map_err(|e| self.explain(&e))
     }
 
-    /// The error of the transport, or else what `object_store` found wrong with a response.
     fn explain(&self, error: &object_store::Error) -> ClientError {
-        let invalid = || self.transport.store().foreign(200, error.to_string().as_bytes());
-        transport::failure_in(error).unwrap_or_else(invalid)
+        failure::explain(self.store(), error)
     }
 }
 

@@ -1,19 +1,44 @@
 //! Requests for the operations that `object_store` does not have.
 
 use super::S3;
-use super::transport::{Request, error_in};
+use super::failure::error_in;
+use super::transport::Request;
 use super::xml::Element;
 use crate::ClientError;
-use crate::store::{Store, harmless};
+use crate::store::Store;
 use bytes::Bytes;
 use lakeport_checksum::s3::Md5;
-use reqwest::header::{HeaderName, HeaderValue};
+use reqwest::header::{HeaderMap, HeaderName, HeaderValue};
 use reqwest::{Method, Response};
 
 impl Request {
     /// `path` is `BUCKET` or `BUCKET/KEY`.
     pub fn new(method: Method, path: &str) -> Self {
         super::buckets::request(method, format!("/{path}"), &[])
+    }
+
+    /// `BUCKET` or `BUCKET/KEY`.
+    pub fn path(&self) -> &str {
+        self.path.strip_prefix('/').unwrap_or(&self.path)
+    }
+
+    pub fn headers(&self) -> &HeaderMap {
+        &self.headers
+    }
+
+    pub fn with_method(self, method: Method) -> Self {
+        Self { method, ..self }
+    }
+
+    /// Sets these headers, whatever bytes their values have.
+    pub fn with_headers<'a>(
+        mut self,
+        headers: impl IntoIterator<Item = (&'a HeaderName, &'a HeaderValue)>,
+    ) -> Self {
+        for (name, value) in headers {
+            self.headers.insert(name.clone(), value.clone());
+        }
+        self
     }
 
     pub fn query(mut self, name: &str, value: &str) -> Self {
@@ -53,10 +78,9 @@ impl S3 {
         self.transport.send(request).await
     }
 
-    /// The same, and reads the response.
+    /// The same, and reads the response. One that breaks off is requested again.
     pub async fn fetch(&self, request: &Request) -> Result<Vec<u8>, ClientError> {
-        let response = self.send(request).await?;
-        self.store().body(response).await.map_err(harmless)
+        self.transport.fetch(request).await
     }
 
     /// The same for a response in XML, which may be an error despite its status.

@@ -3,6 +3,7 @@
 use super::S3;
 use super::keys::identity;
 use crate::ClientError;
+use crate::error::status_of;
 use crate::store::{ANSWER_MAX_BYTES, Store};
 use async_trait::async_trait;
 use futures::future::BoxFuture;
@@ -12,8 +13,9 @@ use lakeport_table_read::{
     ObjectFacts, Payload, SourceEncryption, Sse, StoreError, TableStore, WriteMode,
 };
 use lakeport_types::TimestampMs;
-use object_store::{GetOptions, ObjectMeta, PutMode};
+use object_store::{ObjectMeta, PutMode};
 use parking_lot::Mutex;
+use reqwest::Method;
 use std::ops::Range;
 use std::sync::Arc;
 use tokio::sync::OnceCell;
@@ -32,7 +34,12 @@ pub struct RemoteTables {
 
 impl RemoteTables {
     pub fn new(store: Store, kms_key: Option<String>) -> Self {
-        Self { s3: S3::new(store), refused: Arc::default(), kms_key, default: Arc::default() }
+        Self { kms_key, ..Self::of(S3::new(store)) }
+    }
+
+    /// The tables behind a client, with its region and its credentials as they change.
+    pub fn of(s3: S3) -> Self {
+        Self { s3, refused: Arc::default(), kms_key: None, default: Arc::default() }
     }
 
     /// What is known of the place where an object derived from `source` is written.
@@ -109,13 +116,6 @@ fn derive(source: &SourceEncryption, target: &EncryptionTarget) -> Result<Option
     })
 }
 
-fn status_of(error: &ClientError) -> Option<u16> {
-    match error {
-        ClientError::Refused { status, .. } | ClientError::Foreign { status, .. } => Some(*status),
-        _ => None,
-    }
-}
-
 fn facts(key: &str, object: &ObjectMeta) -> ObjectFacts {
     let modified_ms = object.last_modified.timestamp_millis();
     ObjectFacts {
@@ -133,8 +133,7 @@ impl TableStore for RemoteTables {
     }
 
     async fn head(&self, bucket: &str, key: &str) -> Result<ObjectFacts, StoreError> {
-        let options = GetOptions::new().with_head(true);
-        let object = self.s3.open(bucket, key, options).await;
+        let object = self.s3.open(Method::HEAD, bucket, key, None).await;
         Ok(facts(key, &object.map_err(|error| self.explain(error, key))?.meta))
     }
 
@@ -144,16 +143,14 @@ impl TableStore for RemoteTables {
         key: &str,
         range: Option<Range<u64>>,
     ) -> Result<(ObjectFacts, Range<u64>, Body), StoreError> {
-        let options = GetOptions::new().with_range(range.filter(|range| !range.is_empty()));
-        let object = self.s3.open(bucket, key, options).await;
+        let range = range.filter(|range| !range.is_empty());
+        let object = self.s3.open(Method::GET, bucket, key, range).await;
         let object = object.map_err(|error| self.explain(error, key))?;
         let facts = facts(key, &object.meta);
-        let range = object.range.clone();
         let tables = self.clone();
         let key = key.to_owned();
-        let body = object.into_stream();
-        let body = body.map_err(move |error| tables.explain(tables.s3.explain(&error), &key));
-        Ok((facts, range, body.boxed()))
+        let body = object.body.map_err(move |error| tables.explain(error, &key));
+        Ok((facts, object.range, body.boxed()))
     }
 
     async fn list(&self, request: &ListFrom<'_>) -> Result<ListPage, StoreError> {

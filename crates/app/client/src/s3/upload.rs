@@ -2,6 +2,7 @@
 
 use super::{S3, path_of};
 use crate::ClientError;
+use crate::error::status_of;
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, future, stream};
 use lakeport_table_read::Content;
@@ -45,7 +46,7 @@ impl S3 {
         let upload = Upload {
             s3: self,
             bucket,
-            client: self.client(bucket, 0)?,
+            client: self.client(bucket)?,
             progress,
             room: Semaphore::new(AT_ONCE),
             open: Mutex::default(),
@@ -105,8 +106,7 @@ impl Upload<'_> {
         // The object may exist all the same: an earlier try may have completed the upload, and `object_store` takes any
         // response for an error that has `SlowDown` or `InternalError` in it, even in the key.
         let error = self.s3.explain(&error);
-        let may_exist = matches!(error, ClientError::Foreign { status: 200, .. })
-            || error.code() == "NoSuchUpload";
+        let may_exist = status_of(&error) == Some(200) || error.code() == "NoSuchUpload";
         if may_exist && self.client.head(path).await.is_ok_and(|object| object.size == size) {
             return Ok(());
         }

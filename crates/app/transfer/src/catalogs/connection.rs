@@ -43,7 +43,7 @@ const CHECK_CREDENTIALS: &str = "check --source-token, or --source-access-key an
 pub(crate) struct SourceArgs {
     /// URI of the source catalog, without /v1
     #[arg(long = "source-uri", value_name = "URL")]
-    uri: String,
+    pub(crate) uri: String,
     /// Kind of the source: rest, or nessie for its Iceberg REST endpoint
     #[arg(long = "source-type", value_name = "TYPE", default_value = "rest")]
     kind: String,
@@ -81,6 +81,12 @@ pub(crate) struct SourceArgs {
     properties: Vec<String>,
 }
 
+impl SourceArgs {
+    pub(crate) fn is_nessie(&self) -> bool {
+        self.kind == "nessie"
+    }
+}
+
 type Properties = BTreeMap<String, String>;
 
 enum Auth {
@@ -108,18 +114,13 @@ impl Connection {
             let message =
                 format!("--source-type {}: only Iceberg REST catalogs are supported", args.kind);
             let remedy =
-                "use the catalog's REST endpoint, or `lakeport table register` for each table";
+                "use the catalog's REST endpoint, or name its tables with --catalog-export";
             return Err(ClientError::refused(501, "NotImplemented", &message).with_remedy(remedy));
         }
         let uri = parse_url("--source-uri", &args.uri)?;
         let base = format!("{}/v1", uri.as_str().trim_end_matches('/'));
         let (properties, headers) = parse_properties(&args.properties)?;
-        let alias = Alias {
-            url: uri.origin().ascii_serialization(),
-            access_key: String::new(),
-            secret_key: String::new(),
-            ca_file: None,
-        };
+        let alias = Alias { url: uri.origin().ascii_serialization(), ..Alias::default() };
         Ok(Self {
             http: Store::new(alias, &context.trust)?,
             auth: Auth::new(args, &properties, &base)?,
@@ -140,13 +141,22 @@ impl Connection {
         path: &str,
         query: &[(&str, &str)],
     ) -> Result<Value, ClientError> {
+        self.get_with(path, query, HeaderMap::new()).await
+    }
+
+    pub(crate) async fn get_with(
+        &self,
+        path: &str,
+        query: &[(&str, &str)],
+        headers: HeaderMap,
+    ) -> Result<Value, ClientError> {
         let mut url = parse_url("a path of the source", &format!("{}/{path}", self.base))?;
         if !query.is_empty() {
             url.set_query(Some(&form(query.iter().copied())));
         }
         let mut retries = RETRIES.start();
         loop {
-            let request = self.http.client().get(url.clone());
+            let request = self.http.client().get(url.clone()).headers(headers.clone());
             let request = self.authenticated(request, &url).await?;
             let response = self.send(request, &url).await;
             let may_pass = match &response {
@@ -318,7 +328,7 @@ fn parse_properties(pairs: &[String]) -> Result<(Properties, HeaderMap), ClientE
         } else if PROPERTIES.contains(&key) {
             properties.insert(key.to_owned(), value.to_owned());
         } else if !key.starts_with("s3.") {
-            // Those configure access to the source's files, which are not read.
+            // Those configure access to the source's files, which an alias does here.
             return Err(wrong(&format!("'{key}' is unknown")));
         }
     }

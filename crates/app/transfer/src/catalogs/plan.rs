@@ -1,17 +1,15 @@
 //! What each item needs in the target, checked by the server's dry run; and making that change.
 
-use super::connection::malformed;
-use super::source::{Item, Kind, Source};
+use super::pointer::{Pointer, canonical, original_of};
+use super::source::{Item, Kind};
+use super::target::{COPY_FILES, Target};
 use lakeport_client::ClientError;
-use lakeport_client::catalog::Catalog;
 use lakeport_client::store::harmless;
 use lakeport_diagnostics::{Advice, Warning};
 use reqwest::Method;
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 use std::collections::HashMap;
-
-const COPY_FILES: &str = "copy the files into this store under the same bucket and keys, with `lakeport migrate minio` or `mc mirror`";
 
 #[derive(Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
@@ -23,49 +21,12 @@ pub(crate) enum Action {
     Fail,
 }
 
-/// The state of a table or view in one catalog.
-pub(crate) struct Pointer {
-    pub(crate) file: String,
-    pub(crate) location: String,
-    /// Tables of format version 1 may have none.
-    pub(crate) uuid: Option<String>,
-    snapshot: Option<i64>,
-}
-
-impl Pointer {
-    pub(crate) fn of(loaded: &Value, kind: Kind) -> Result<Self, ClientError> {
-        let metadata = &loaded["metadata"];
-        let paths = loaded["metadata-location"].as_str().zip(metadata["location"].as_str());
-        let (file, location) =
-            paths.ok_or_else(|| malformed("it names no metadata file or location"))?;
-        let uuid = metadata[format!("{}-uuid", kind.noun())].as_str();
-        Ok(Self {
-            file: canonical(file),
-            location: canonical(location),
-            uuid: uuid.map(str::to_lowercase),
-            snapshot: metadata["current-snapshot-id"].as_i64().filter(|id| *id != -1),
-        })
-    }
-
-    pub(crate) fn has_other_uuid(&self, uuid: Option<&str>) -> bool {
-        self.uuid.is_some() && self.uuid.as_deref() != uuid
-    }
-}
-
-pub(crate) fn canonical(path: &str) -> String {
-    let path = path.trim_end_matches('/');
-    match path.split_once("://") {
-        Some(("s3a" | "s3n", rest)) => format!("s3://{rest}"),
-        _ => path.to_owned(),
-    }
-}
-
 /// Whether the history of one loaded table or view includes the state of another.
 fn descends(later: &Value, earlier: &Value) -> bool {
     fn log<'a>(loaded: &'a Value, name: &str) -> &'a [Value] {
         loaded["metadata"][name].as_array().map_or(&[], Vec::as_slice)
     }
-    let file = earlier["metadata-location"].as_str().map(canonical);
+    let file = earlier["metadata-location"].as_str().map(|file| canonical(original_of(file)));
     let version = log(earlier, "version-log").last();
     let mut files = log(later, "metadata-log").iter();
     let mut versions = log(later, "version-log").iter().rev().skip(1);
@@ -113,51 +74,7 @@ fn conflict(message: &str, remedy: &str) -> ClientError {
     ClientError::refused(409, "Conflict", message).with_remedy(remedy)
 }
 
-pub(crate) struct Target {
-    catalog: Catalog,
-    warehouse: String,
-    separator: String,
-}
-
 impl Target {
-    pub(crate) async fn open(catalog: Catalog, warehouse: String) -> Result<Self, ClientError> {
-        let separator = catalog.separator(&warehouse).await;
-        let separator = separator.map_err(|error| match error.code() {
-            "NoSuchWarehouseException" => error.with_remedy(
-                "make the bucket with the tables' files a warehouse: `lakeport table warehouse create ALIAS/BUCKET --upgrade-existing`",
-            ),
-            _ => error,
-        })?;
-        Ok(Self { catalog, warehouse, separator })
-    }
-
-    fn holds(&self, path: &str) -> bool {
-        format!("{}/", canonical(path)).starts_with(&format!("s3://{}/", self.warehouse))
-    }
-
-    pub(crate) async fn load(&self, item: &Item) -> Result<Option<Value>, ClientError> {
-        let namespace = item.levels.join(&self.separator);
-        let list = format!("{}s", item.kind.noun());
-        let mut path = vec![self.warehouse.as_str(), "namespaces", &namespace];
-        path.extend(item.name.iter().flat_map(|name| [list.as_str(), name]));
-        match self.catalog.get(&path, item.load_query()).await {
-            Err(error) if error.code().starts_with("NoSuch") => Ok(None),
-            loaded => loaded.map(Some),
-        }
-    }
-
-    /// The access key, secret key and session token that the catalog vends for a table, if it does.
-    pub(crate) async fn vended_credentials(&self, item: &Item) -> Option<[String; 3]> {
-        let namespace = item.levels.join(&self.separator);
-        let name = item.name.as_deref()?;
-        let path =
-            [self.warehouse.as_str(), "namespaces", &namespace, "tables", name, "credentials"];
-        let vended: Value = self.catalog.get(&path, &[]).await.ok()?;
-        let get =
-            |key: &str| vended["storage-credentials"][0]["config"][key].as_str().map(str::to_owned);
-        Some([get("s3.access-key-id")?, get("s3.secret-access-key")?, get("s3.session-token")?])
-    }
-
     async fn dry_run(
         &self,
         item: &Item,
@@ -172,8 +89,12 @@ impl Target {
         self.catalog.attempt(Method::POST, &path, &query, request).await.map_err(harmless)
     }
 
-    /// Changes nothing.
-    pub(crate) async fn plan(&self, source: &Source, item: Item) -> Result<Step, ClientError> {
+    /// Compares an item with what the source has `loaded` for it. Changes nothing.
+    pub(crate) async fn plan(
+        &self,
+        item: Item,
+        loaded: Result<Value, ClientError>,
+    ) -> Result<Step, ClientError> {
         let mut step = Step {
             item,
             action: Action::Skip,
@@ -189,16 +110,28 @@ impl Target {
                     "change the setting iceberg.namespace_separator",
                 ))
             }
-            Kind::Namespace => self.plan_namespace(source, &mut step).await,
-            Kind::Table | Kind::View => self.plan_entry(source, &mut step).await,
+            Kind::Namespace => self.plan_namespace(loaded, &mut step).await,
+            Kind::Table | Kind::View => self.plan_entry(loaded, &mut step).await,
         };
         step.record(planned)?;
         Ok(step)
     }
 
     /// An existing namespace gets the properties that it lacks, and keeps its own.
-    async fn plan_namespace(&self, source: &Source, step: &mut Step) -> Result<(), ClientError> {
-        let theirs = source.load(&step.item).await?;
+    async fn plan_namespace(
+        &self,
+        loaded: Result<Value, ClientError>,
+        step: &mut Step,
+    ) -> Result<(), ClientError> {
+        let theirs = match loaded {
+            // Rights on a table need not include those on its namespace.
+            Err(error @ ClientError::Refused { status: 403, .. }) => {
+                let text = format!("its properties are not copied: {error}");
+                step.warnings.push(Warning::new(Advice::PartialResult, text));
+                Value::Null
+            }
+            loaded => loaded?,
+        };
         let ours = self.load(&step.item).await?;
         let mut properties = Map::new();
         for (name, value) in theirs["properties"].as_object().into_iter().flatten() {
@@ -226,9 +159,13 @@ impl Target {
         self.dry_run(&step.item, &creation, "").await.map(drop)
     }
 
-    async fn plan_entry(&self, source: &Source, step: &mut Step) -> Result<(), ClientError> {
+    async fn plan_entry(
+        &self,
+        loaded: Result<Value, ClientError>,
+        step: &mut Step,
+    ) -> Result<(), ClientError> {
         let kind = step.item.kind;
-        let theirs = source.load(&step.item).await?;
+        let theirs = loaded?;
         let pointer = &*step.pointer.insert(Pointer::of(&theirs, kind)?);
         if !self.holds(&pointer.file) {
             let message =
@@ -246,7 +183,7 @@ impl Target {
                         "the name is taken here, by one with another UUID",
                         "rename one of them",
                     ));
-                } else if own.file == pointer.file {
+                } else if own.stands_for(&pointer.file) {
                     return Ok(());
                 } else if descends(&ours, &theirs) {
                     step.warnings.push(Warning::new(
@@ -303,21 +240,6 @@ impl Target {
                 None => return Ok(warning),
             }
         }
-    }
-
-    /// Registers a table, or moves it on from the metadata file `expected`.
-    pub(crate) async fn register(
-        &self,
-        item: &Item,
-        file: &str,
-        expected: Option<&str>,
-    ) -> Result<(), ClientError> {
-        let path = [&self.warehouse, "namespaces", &item.levels.join(&self.separator), "register"];
-        let mut request = json!({ "name": item.name, "metadata-location": file, "overwrite": expected.is_some() });
-        if let Some(expected) = expected {
-            request["expected-metadata-location"] = expected.into();
-        }
-        self.catalog.change(Method::POST, &path, &[], &request).await.map(drop)
     }
 
     pub(crate) async fn apply(&self, step: &mut Step) -> Result<(), ClientError> {

@@ -23,6 +23,7 @@ pub(crate) struct SelectionArgs {
     tables: Option<String>,
 }
 
+#[derive(Clone)]
 pub(crate) struct Selection {
     /// Empty selects everything.
     names: BTreeSet<String>,
@@ -62,7 +63,8 @@ impl Selection {
         self.names.is_empty()
     }
 
-    fn covers(&self, levels: &[String]) -> bool {
+    /// Whether all that is in a namespace is selected.
+    pub(crate) fn covers(&self, levels: &[String]) -> bool {
         let is_named = |depth| self.names.contains(&levels[..depth].join("."));
         self.names.is_empty() || self.are_namespaces && (1..=levels.len()).any(is_named)
     }
@@ -83,6 +85,27 @@ impl Selection {
         let prefix = item.dotted() + ".";
         let next = self.names.range(prefix.clone()..).next();
         next.is_some_and(|name| name.starts_with(&prefix))
+    }
+
+    /// The items of a kind that the selection names right inside a namespace, for a source that does not list them.
+    pub(crate) fn named_in(&self, levels: &[String], kind: Kind) -> Vec<Item> {
+        let prefix: String = levels.iter().flat_map(|level| [level.as_str(), "."]).collect();
+        let names = self.names.range(prefix.clone()..).map_while(|name| name.strip_prefix(&prefix));
+        let named = names.filter_map(|rest| {
+            let part = rest.split('.').next()?;
+            let is_namespace = self.are_namespaces || part != rest;
+            if is_namespace != (kind == Kind::Namespace) {
+                return None;
+            }
+            let mut item = Item { kind, levels: levels.to_vec(), name: None };
+            if is_namespace {
+                item.levels.push(part.to_owned());
+            } else {
+                item.name = Some(part.to_owned());
+            }
+            Some(item)
+        });
+        named.collect()
     }
 
     /// A misspelt name must not look like a finished migration.

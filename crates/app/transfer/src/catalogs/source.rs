@@ -1,10 +1,15 @@
 //! Lists and loads what the source catalog has.
 
+use super::CONCURRENCY;
 use super::connection::{Connection, SourceArgs, malformed};
+use super::pointer::{Pointer, canonical};
 use super::selection::Selection;
+use futures::{StreamExt, TryStreamExt, stream};
+use lakeport_client::error::status_of;
 use lakeport_client::store::{encode, encode_path};
 use lakeport_client::{Advice, ClientError, Context};
 use percent_encoding::percent_decode_str;
+use reqwest::header::{HeaderMap, HeaderValue};
 use serde_json::Value;
 use std::collections::{BTreeSet, HashSet};
 
@@ -13,6 +18,8 @@ const ITEMS_MAX: usize = 2_200_000;
 /// Deeper than namespaces of a store can be.
 const DEPTH_MAX: usize = 64;
 const LIST_VIEWS: &str = "GET /v1/{prefix}/namespaces/{namespace}/views";
+const NAME_TABLES: &str = "check the credentials; if they may not list the whole catalog, name what they may read with --namespaces or \
+                           --identifiers";
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Kind {
@@ -32,7 +39,7 @@ impl Kind {
 }
 
 /// A namespace, table or view. In their order, a namespace comes before what it holds.
-#[derive(PartialEq, Eq, PartialOrd, Ord, derive_more::Display)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, derive_more::Display)]
 #[display("{} {}", self.kind.noun(), self.dotted())]
 pub(crate) struct Item {
     pub(crate) kind: Kind,
@@ -42,6 +49,21 @@ pub(crate) struct Item {
 }
 
 impl Item {
+    /// Parses the `NAMESPACE.NAME` of a table or view.
+    pub(crate) fn parse(dotted: &str, kind: Kind) -> Option<Self> {
+        let mut levels: Vec<String> = dotted.split('.').map(str::to_owned).collect();
+        let is_valid = levels.len() > 1 && levels.iter().all(|level| !level.is_empty());
+        let name = levels.pop();
+        is_valid.then_some(Self { kind, levels, name })
+    }
+
+    /// A namespace and those around it, the outermost first.
+    pub(crate) fn namespaces(levels: &[String]) -> impl DoubleEndedIterator<Item = Self> {
+        let namespace =
+            |depth| Self { kind: Kind::Namespace, levels: levels[..depth].to_vec(), name: None };
+        (1..=levels.len()).map(namespace)
+    }
+
     pub(crate) fn dotted(&self) -> String {
         let parts = self.levels.iter().chain(&self.name).map(String::as_str);
         parts.collect::<Vec<_>>().join(".")
@@ -54,6 +76,39 @@ impl Item {
             Kind::Namespace | Kind::View => &[],
         }
     }
+}
+
+pub(crate) struct Listing {
+    /// The selected items, in order.
+    pub(crate) items: Vec<Item>,
+    pub(crate) unlisted: Vec<Unlisted>,
+}
+
+/// A namespace whose items of one kind the source does not list.
+pub(crate) struct Unlisted {
+    pub(crate) namespace: String,
+    pub(crate) kind: Kind,
+    /// Whether catalogs, or the rights on a namespace, commonly lack this listing.
+    pub(crate) is_optional: bool,
+    pub(crate) error: ClientError,
+}
+
+impl Listing {
+    /// Warns once if an optional listing of this kind has failed.
+    pub(crate) fn warn_of(&self, kind: Kind, context: &Context) {
+        if let Some(one) = self.unlisted.iter().find(|one| one.kind == kind && one.is_optional) {
+            let text =
+                format!("the source lists no {}s inside namespaces: {}", kind.noun(), one.error);
+            context.out.warn(Advice::SourceUnsupported, text);
+        }
+    }
+}
+
+/// The access key, secret key and session token in a table's configuration.
+pub(super) fn keys_in(config: &Value) -> Option<[String; 3]> {
+    let get = |key: &str| config[key].as_str().map(str::to_owned);
+    let token = get("s3.session-token").unwrap_or_default();
+    Some([get("s3.access-key-id")?, get("s3.secret-access-key")?, token])
 }
 
 pub(crate) struct Source {
@@ -90,31 +145,45 @@ impl Source {
         })
     }
 
-    pub(crate) fn without_views(self) -> Self {
-        Self { has_views: Some(false), ..self }
-    }
-
     fn path_of(&self, levels: &[String]) -> String {
         format!("{}/{}", self.namespaces, encode(&levels.join(&self.separator)))
     }
 
-    pub(crate) async fn load(&self, item: &Item) -> Result<Value, ClientError> {
-        let mut path = self.path_of(&item.levels);
-        if let Some(name) = &item.name {
-            path = format!("{path}/{}s/{}", item.kind.noun(), encode(name));
+    fn path_of_item(&self, item: &Item) -> String {
+        let path = self.path_of(&item.levels);
+        match &item.name {
+            Some(name) => format!("{path}/{}s/{}", item.kind.noun(), encode(name)),
+            None => path,
         }
-        self.connection.get(&path, item.load_query()).await
     }
 
-    /// Everything that is selected, in order.
-    pub(crate) async fn items(
+    pub(crate) async fn load(&self, item: &Item) -> Result<Value, ClientError> {
+        self.connection.get(&self.path_of_item(item), item.load_query()).await
+    }
+
+    /// Asks for credentials for a table's files: an access key, a secret key, and a session token or "".
+    pub(crate) async fn vended_credentials(
         &self,
-        selection: &Selection,
-        context: &Context,
-    ) -> Result<Vec<Item>, ClientError> {
+        table: &Item,
+    ) -> Result<Option<[String; 3]>, ClientError> {
+        let mut headers = HeaderMap::new();
+        headers
+            .insert("x-iceberg-access-delegation", HeaderValue::from_static("vended-credentials"));
+        let path = self.path_of_item(table);
+        let loaded = self.connection.get_with(&path, table.load_query(), headers).await?;
+        let file = Pointer::of(&loaded, Kind::Table)?.file;
+        let prefix = |one: &Value| canonical(one["prefix"].as_str().unwrap_or_default());
+        let all = loaded["storage-credentials"].as_array().into_iter().flatten();
+        let fitting = all.filter(|one| file.starts_with(&prefix(one)));
+        let nearest = fitting.max_by_key(|one| prefix(one).len());
+        Ok(nearest.and_then(|one| keys_in(&one["config"])).or_else(|| keys_in(&loaded["config"])))
+    }
+
+    /// Finds everything that is selected. What the selection names needs no right to list what is around it.
+    pub(crate) async fn items(&self, selection: &Selection) -> Result<Listing, ClientError> {
         let mut items = BTreeSet::new();
+        let mut unlisted = Vec::new();
         let mut pending = vec![Vec::new()];
-        let mut unsupported = BTreeSet::new();
         while let Some(levels) = pending.pop() {
             for kind in [Kind::Namespace, Kind::Table, Kind::View] {
                 let is_optional = match kind {
@@ -125,19 +194,24 @@ impl Source {
                     Kind::Table => false,
                 };
                 let children = match self.children(&levels, kind).await {
-                    Err(error @ ClientError::Refused { status: 400 | 404..=406 | 501, .. })
-                        if is_optional =>
-                    {
-                        if unsupported.insert(kind) {
-                            let noun = kind.noun();
-                            context.out.warn(
-                                Advice::SourceUnsupported,
-                                format!("the source lists no {noun}s inside namespaces: {error}"),
-                            );
+                    Ok(children) => children,
+                    Err(error) => {
+                        let is_denied = status_of(&error) == Some(403);
+                        let is_unsupported =
+                            is_optional && matches!(status_of(&error), Some(400 | 404..=406 | 501));
+                        if is_denied && !selection.covers(&levels) {
+                            self.existing(selection.named_in(&levels, kind)).await?
+                        } else if is_unsupported || is_denied && !levels.is_empty() {
+                            let namespace = levels.join(".");
+                            let is_optional = is_unsupported || kind == Kind::Namespace;
+                            unlisted.push(Unlisted { namespace, kind, is_optional, error });
+                            continue;
+                        } else if is_denied {
+                            return Err(error.with_remedy(NAME_TABLES));
+                        } else {
+                            return Err(error);
                         }
-                        continue;
                     }
-                    children => children?,
                 };
                 for item in children.into_iter().filter(|item| selection.includes(item)) {
                     let levels = item.levels.clone();
@@ -150,7 +224,26 @@ impl Source {
                 return Err(malformed("it lists more than a store can hold"));
             }
         }
-        Ok(items.into_iter().collect())
+        Ok(Listing { items: items.into_iter().collect(), unlisted })
+    }
+
+    /// Leaves out the tables and views that the source does not have. A table that may not be loaded stays, and fails later.
+    async fn existing(&self, named: Vec<Item>) -> Result<Vec<Item>, ClientError> {
+        let checked = stream::iter(named).map(|item| async move {
+            if item.kind == Kind::Namespace {
+                return Ok(Some(item));
+            }
+            match self.load(&item).await {
+                Ok(_) => Ok(Some(item)),
+                Err(error) if status_of(&error) == Some(403) && item.kind == Kind::Table => {
+                    Ok(Some(item))
+                }
+                Err(ClientError::Refused { status: 400 | 403..=406 | 501, .. }) => Ok(None),
+                Err(error) => Err(error),
+            }
+        });
+        let found: Vec<Option<Item>> = checked.buffered(CONCURRENCY).try_collect().await?;
+        Ok(found.into_iter().flatten().collect())
     }
 
     async fn children(&self, levels: &[String], kind: Kind) -> Result<Vec<Item>, ClientError> {
@@ -162,9 +255,7 @@ impl Source {
                 let levels: Vec<String> = serde_json::from_value(listed)
                     .map_err(|_| malformed("a namespace is not a list of names"))?;
                 // Some catalogs list nested namespaces without their parents.
-                for depth in 1..=levels.len().min(DEPTH_MAX + 1) {
-                    items.push(Item { kind, levels: levels[..depth].to_vec(), name: None });
-                }
+                items.extend(Item::namespaces(&levels).take(DEPTH_MAX + 1));
             }
             return Ok(items);
         }

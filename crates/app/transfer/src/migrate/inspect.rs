@@ -13,6 +13,8 @@ use std::io::Cursor;
 use zip::ZipArchive;
 
 const SEALED_CHUNK_BYTES: usize = 16 * 1024 + 16;
+/// A response that fails so often has not broken off by chance.
+const READS_MAX: usize = 3;
 
 impl Minio {
     /// The paths in a bucket's folder that match a glob on any drive. `OutcomeUnknown`: the response was too long or broke off.
@@ -22,8 +24,16 @@ impl Minio {
         glob: &str,
     ) -> Result<BTreeSet<String>, ClientError> {
         let request = Request::new(Method::GET, &format!("{ADMIN_PATH}/inspect-data"));
-        let response = self.s3.send(&request.query("volume", bucket).query("file", glob)).await?;
-        let archive = open(self.s3.store().body(response).await?);
+        let request = request.query("volume", bucket).query("file", glob);
+        let mut body = self.s3.store().body(self.s3.send(&request).await?).await;
+        // `fetch` would also repeat a response that is too long, and would not tell it from an outage.
+        for _ in 1..READS_MAX {
+            if body.is_ok() {
+                break;
+            }
+            body = self.s3.store().body(self.s3.send(&request).await?).await;
+        }
+        let archive = open(body?);
         let files = archive.and_then(|archive| files_in(archive, bucket));
         files.ok_or_else(|| {
             ClientError::job_failed(

@@ -23,7 +23,10 @@ impl Migration {
         result: Result<T, ClientError>,
     ) -> Result<Result<T, ClientError>, ClientError> {
         match result {
-            Err(error) if status_of(&error) == Some(507) || error.code() == "TargetInUse" => {
+            Err(error)
+                if status_of(&error) == Some(507)
+                    || matches!(error.code(), "TargetInUse" | "TargetNotEmpty") =>
+            {
                 Err(error)
             }
             Err(error) if error.exit_code() == 3 => {

@@ -1,11 +1,10 @@
 //! The source: what is read through MinIO's admin API.
 
 use super::optional;
-use bytes::Bytes;
 use lakeport_admin_api::minio_body;
 use lakeport_client::alias_file::Alias;
 use lakeport_client::s3::{Element, Request, S3};
-use lakeport_client::store::{ANSWER_MAX_BYTES, Ask, Service, Store, harmless};
+use lakeport_client::store::{ANSWER_MAX_BYTES, Ask, Store, harmless};
 use lakeport_client::{ClientError, Trust};
 use reqwest::Method;
 use serde::Deserialize;
@@ -78,7 +77,7 @@ pub(super) struct Mapping {
 
 impl Minio {
     pub(super) async fn connect(alias: Alias, trust: &Trust) -> Result<Self, ClientError> {
-        let store = Store::new(alias, trust)?;
+        let store = Store::new(alias, trust)?.external();
         let info = info(&store).await?;
         let iam = Iam::read(admin(&store, "export-iam").await?)?;
         // Anybody else may be shown only some of the buckets.
@@ -133,20 +132,21 @@ async fn info(store: &Store) -> Result<Value, ClientError> {
     serde_json::from_slice(&admin(store, "info").await?).map_err(|_| not_minio(store))
 }
 
-/// Sent once, so that a wrong address fails at once.
+/// The first try is sent without retries, so that a wrong address fails at once.
 async fn admin(store: &Store, route: &str) -> Result<Vec<u8>, ClientError> {
-    let ask = Ask {
-        method: &Method::GET,
-        path: &format!("/{ADMIN_PATH}/{route}"),
-        service: Service::S3,
-        query: &[],
-        headers: &[],
-        is_repeatable: true,
-        body: Bytes::new(),
-    };
-    let response = store.send(ask).await?;
+    let path = format!("{ADMIN_PATH}/{route}");
+    let response = store.send(Ask::s3(&Method::GET, &format!("/{path}"))).await?;
     let status = response.status().as_u16();
-    let body = store.body(response).await.map_err(harmless)?;
+    let body = store.body(response).await.map_err(harmless);
+    if body.is_err() || matches!(status, 429 | 500 | 502..=504) {
+        let alias = store.alias();
+        let s3 = S3::new(store.with_credentials(&alias.access_key, &alias.secret_key));
+        // If the retries fail too, the first response tells why.
+        if let Ok(body) = s3.fetch(&Request::new(Method::GET, &path)).await {
+            return Ok(body);
+        }
+    }
+    let body = body?;
     if status == 200 {
         return Ok(body);
     }

@@ -1,14 +1,20 @@
-//! `lakeport migrate minio`: makes an empty store a copy of a running MinIO, and proves it.
+//! `lakeport migrate minio`: adds all that a running MinIO has to a store, and proves it.
 //!
 //! A run plans, copies and compares. The plan only reads, and stops the run at anything that would not keep its
 //! meaning. Each run derives its work from what both stores contain, so resuming is running again. The only state is a
-//! [`target::Claim`] in the target. MinIO is never changed.
+//! [`claim::Claim`] in the target.
+//!
+//! **Invariants:** MinIO is never changed. In the target, only what the migration has brought is changed or removed.
 
+mod claim;
+mod grants;
 mod identities;
 mod inspect;
 mod isolation;
 mod minio;
+mod mirrors;
 mod objects;
+mod pilot;
 mod plan;
 mod report;
 mod rights;
@@ -17,6 +23,7 @@ mod target;
 
 pub use minio::check_credentials as check_minio_credentials;
 
+use crate::engine::Transfer;
 use clap::{Args, Subcommand};
 use lakeport_client::error::{optional, status_of};
 use lakeport_client::words::parse_alias;
@@ -50,12 +57,14 @@ enum Source {
   lakeport migrate minio old new --skip bucket:scratch
   lakeport migrate minio old new --final",
     after_help = "Run it again to resume, or to follow changes and deletions in MinIO, which is only read.
-Exit codes: 6 the target is in use, 7 something can't be carried over, 9 the stores differ."
+The target keeps what it has, such as mirrored tables, shares and users.
+Exit codes: 6 a copied bucket was written to, or the migration has ended; 7 the plan has blockers;
+9 the stores differ."
 )]
 struct MinioArgs {
     /// Alias of MinIO, with its root credentials
     source: String,
-    /// Alias of an empty Lakeport store, with its root credentials
+    /// Alias of the Lakeport store, with its root credentials
     target: String,
     /// Print the plan and change nothing
     #[arg(long, conflicts_with_all = ["verify_only", "compare_content"])]
@@ -63,7 +72,7 @@ struct MinioArgs {
     /// Only compare the stores
     #[arg(long)]
     verify_only: bool,
-    /// The last run: if the stores are equal, set lifecycle rules and quotas, and end the migration
+    /// The last run: if nothing differs and no mirror is behind, set lifecycle rules and quotas, and end the migration
     #[arg(long = "final", conflicts_with = "verify_only")]
     is_final: bool,
     /// Also read every version from both stores, and compare the bytes
@@ -82,6 +91,7 @@ struct Migration {
     args: MinioArgs,
     source: Minio,
     target: Target,
+    transfer: Transfer,
     report: Report,
     /// Versions that the plan keeps in memory.
     n_remembered: Cell<usize>,
@@ -96,9 +106,12 @@ pub fn run(args: MigrateArgs, context: &Context) -> Task<'_> {
     Box::pin(async move {
         let source = alias_of(&parse_alias(&args.source)?)?;
         let target = alias_of(&parse_alias(&args.target)?)?;
+        let source = Box::pin(Minio::connect(source, &context.trust)).await?;
+        let target = Target::connect(target, &context.trust).await?;
         let migration = Migration {
-            source: Minio::connect(source, &context.trust).await?,
-            target: Target::connect(target, &context.trust).await?,
+            transfer: Transfer::new(source.s3.clone(), target.s3.clone(), args.parallel.into()),
+            source,
+            target,
             report: Report::new(context.out, &args.skip),
             n_remembered: Cell::default(),
             n_unanswered: Cell::default(),
@@ -140,8 +153,14 @@ impl Migration {
             )
             .await?;
         }
+        if self.args.is_final || self.args.verify_only {
+            Box::pin(mirrors::compare(self, &plan.mirrors)).await?;
+        }
+        if self.args.is_final && self.report.is_equal() {
+            Box::pin(grants::apply(self, &plan.identities, &plan.mirrors)).await?;
+        }
         let ends = self.args.is_final && self.report.is_equal();
-        if ends || (self.args.verify_only && plan.claim.is_none()) {
+        if ends || (self.args.verify_only && !plan.is_begun) {
             for bucket in &plan.buckets {
                 if ends {
                     bucket.settings.apply_limits(self).await?;
@@ -150,18 +169,23 @@ impl Migration {
             }
         }
         if ends && self.report.is_equal() {
+            mirrors::end(self, &plan.mirrors).await?;
             self.target.release().await?;
         }
         self.summarize()
     }
 
     async fn copy(&self, plan: &Plan) -> Result<(), ClientError> {
-        // The root's keys are recorded before they are created, and until they are removed.
-        let former = plan.claim.iter().flat_map(|claim| &claim.root_keys);
-        let root_keys = former.chain(plan.identities.root_keys());
-        self.target.claim(&self.source.deployment, root_keys).await?;
-        identities::apply(self, &plan.identities).await?;
-        self.target.claim(&self.source.deployment, plan.identities.root_keys()).await?;
+        let mut claim = plan.claim.clone();
+        claim.items.extend(plan.identities.items());
+        let mut extended = claim.clone();
+        extended.items.extend(plan.former_items.iter().cloned());
+        self.target.extend_claim(&extended).await?;
+        let removed = identities::apply(self, &plan.identities).await?;
+        claim.items.retain(|item| !removed.contains(item));
+        if claim != extended {
+            self.target.reduce_claim(&claim).await?;
+        }
         for bucket in &plan.buckets {
             let apply = bucket.settings.apply(self, bucket.listing.is_in_target);
             self.in_bucket(&bucket.listing.bucket, "copying its settings", apply).await?;

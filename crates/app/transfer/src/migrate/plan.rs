@@ -1,10 +1,13 @@
 //! Reads both stores, and says what a run will do. Nothing is changed.
 
 use super::Migration;
+use super::claim::Claim;
 use super::identities::{Directory, Identities};
-use super::objects::{self, Inventory, Listing};
+use super::mirrors::{self, Mirror};
+use super::objects::{Inventory, Listing};
+use super::pilot::Pilot;
 use super::settings::Settings;
-use super::target::{Claim, bucket_names};
+use super::target::{Contents, bucket_names, ended};
 use lakeport_admin_api as api;
 use lakeport_client::ClientError;
 use lakeport_client::output::table;
@@ -14,11 +17,17 @@ use serde_json::json;
 use std::collections::BTreeSet;
 
 pub(super) struct Plan {
-    pub(super) claim: Option<Claim>,
+    /// Whether the target had a claim.
+    pub(super) is_begun: bool,
+    /// The claim with the buckets and settings of this run.
+    pub(super) claim: Claim,
+    /// The items that the target's claim had.
+    pub(super) former_items: BTreeSet<String>,
     pub(super) identities: Identities,
     pub(super) buckets: Vec<Bucket>,
-    /// Buckets that an earlier run copied, and that MinIO no longer has.
+    /// Buckets with copies of an earlier run, which MinIO no longer has. One with a pilot loses only the copies.
     pub(super) removed: Vec<Listing>,
+    pub(super) mirrors: Vec<Mirror>,
 }
 
 pub(super) struct Bucket {
@@ -34,10 +43,13 @@ impl Plan {
             contents.check_writable(&run.source.deployment)?;
         }
         let mut plan = Self {
-            claim: contents.claim(),
+            is_begun: contents.claim().is_some(),
+            claim: claim_on(run, &contents),
+            former_items: contents.claim().map(|claim| claim.items).unwrap_or_default(),
             identities: Identities::plan(run, &contents, Directory::plan(run).await?),
             buckets: Vec::new(),
             removed: Vec::new(),
+            mirrors: Vec::new(),
         };
         let of_source = bucket_names(&run.source.s3).await?;
         for name in of_source.union(&contents.buckets) {
@@ -50,19 +62,13 @@ impl Plan {
             if let Err(error) = BucketName::new(name) {
                 run.report.block(&item, error);
             } else if listing.is_in_source {
-                let read = async {
-                    let settings = Settings::read(run, name).await?;
-                    let inventory = Inventory::take(run, &listing).await?;
-                    Ok(Bucket { listing, settings, inventory })
-                };
-                plan.buckets.extend(run.in_bucket(name, "reading", read).await?);
-            } else if objects::is_all_imported(run, &listing).await? {
-                run.report.note(&item, "MinIO no longer has it, so its copy is to be removed");
-                plan.removed.push(listing);
+                run.in_bucket(name, "reading", plan.add_bucket(run, listing)).await?;
             } else {
-                run.report.note(&item, "only in Lakeport, and left as it is");
+                run.in_bucket(name, "reading", plan.add_bucket_of_target(run, listing)).await?;
             }
         }
+        Box::pin(mirrors::plan(run, &mut plan.mirrors, &plan.buckets)).await?;
+        plan.mirrors.extend(Box::pin(mirrors::registered(run, &plan.buckets)).await?);
         if run.source.encrypts_all {
             run.report.block(
                 "auto-encryption",
@@ -72,9 +78,101 @@ impl Plan {
         if !run.args.verify_only {
             plan.check_master_keys(run).await?;
             plan.check_settings(run).await?;
+            if !plan.is_begun && !(contents.buckets.is_empty() && contents.users.is_empty()) {
+                let what = "a policy that names every bucket, such as readwrite, covers those of both stores afterwards, and consoleAdmin also covers shares";
+                run.report.note("policies", what);
+            }
             plan.print(run)?;
         }
         Ok(plan)
+    }
+
+    /// Whether the migration has created a bucket of the target.
+    fn has_created(&self, bucket: &str) -> bool {
+        self.claim.items.contains(&format!("bucket:{bucket}"))
+    }
+
+    /// Whether the copies in a bucket of the target are this migration's.
+    fn has_copied(&self, bucket: &str) -> bool {
+        self.claim.items.contains(&format!("objects:{bucket}"))
+    }
+
+    async fn add_bucket(
+        &mut self,
+        run: &Migration,
+        mut listing: Listing,
+    ) -> Result<(), ClientError> {
+        let name = &listing.bucket.clone();
+        let is_bare_comparison = run.args.verify_only && !self.is_begun;
+        let mut is_created = !listing.is_in_target || self.has_created(name);
+        let mut settings = Settings::read(run, name).await?;
+        if !is_created {
+            let pilot = Pilot::find(run, name).await?;
+            if pilot.has_copies && !self.has_copied(name) && !run.args.verify_only {
+                return Err(ended(&format!("an object in the bucket '{name}'")));
+            }
+            // Without a list of the buckets that were created, their contents tell.
+            is_created = (self.claim.is_v1 && !pilot.has_own)
+                || (is_bare_comparison && pilot.has_copies && !pilot.has_tables());
+            if !is_created {
+                settings.keep_own(run, &self.claim.items).await?;
+                listing.pilot = Some(pilot);
+            }
+        }
+        let reach = settings.reach();
+        let inventory = match Inventory::take(run, &listing, &reach).await {
+            // Tables may be mirrored or registered in a bucket that the migration has created.
+            Err(error) if error.code() == "TargetInUse" && listing.pilot.is_none() => {
+                let pilot = Pilot::find(run, name).await?;
+                if pilot.mirrors.is_empty() && !pilot.has_records {
+                    return Err(error);
+                }
+                listing.pilot = Some(pilot);
+                Inventory::take(run, &listing, &reach).await?
+            }
+            inventory => inventory?,
+        };
+        for (folder, has_log) in listing.pilot.iter().flat_map(|pilot| &pilot.mirrors) {
+            self.mirrors.push(Mirror::new(name, folder, *has_log, inventory.in_mirror(folder)));
+        }
+        self.claim.items.insert(format!("objects:{name}"));
+        if is_created {
+            self.claim.items.insert(format!("bucket:{name}"));
+        } else {
+            self.claim.items.extend(settings.items(run.args.is_final));
+        }
+        self.buckets.push(Bucket { listing, settings, inventory });
+        Ok(())
+    }
+
+    /// Plans a bucket that MinIO does not have.
+    async fn add_bucket_of_target(
+        &mut self,
+        run: &Migration,
+        mut listing: Listing,
+    ) -> Result<(), ClientError> {
+        let name = &listing.bucket.clone();
+        let item = format!("bucket:{name}");
+        let pilot = Pilot::find(run, name).await?;
+        for (folder, has_log) in &pilot.mirrors {
+            self.mirrors.push(Mirror::new(name, folder, *has_log, Default::default()));
+        }
+        let is_bare_comparison = run.args.verify_only && !self.is_begun;
+        let has_copies = pilot.has_copies && (self.has_copied(name) || is_bare_comparison);
+        let is_created =
+            self.has_created(name) || (has_copies && (self.claim.is_v1 || is_bare_comparison));
+        if is_created && !pilot.has_own {
+            run.report.note(&item, "MinIO no longer has it, so its copy is to be removed");
+            self.claim.items.insert(item);
+            self.removed.push(listing);
+        } else if has_copies {
+            run.report.note(&item, "MinIO no longer has it, so the copies in it are to be removed");
+            listing.pilot = Some(pilot);
+            self.removed.push(listing);
+        } else {
+            run.report.note(&item, "only in Lakeport, and left as it is");
+        }
+        Ok(())
     }
 
     /// Blocks the run until the target has the keys of SSE-KMS. Its administrator creates them, and so knows to back them up.
@@ -122,7 +220,7 @@ impl Plan {
                 );
             }
         }
-        if self.claim.is_none() {
+        if !self.is_begun {
             run.report.note("configuration", "MinIO's server configuration is not carried over: OpenID Connect providers, event targets, tiers and allowed origins (s3.cors_origins)");
         }
         Ok(())
@@ -143,6 +241,7 @@ impl Plan {
         let object = json!({
             "buckets": self.buckets.iter().map(describe).collect::<Vec<_>>(),
             "users": users, "groups": groups, "accessKeys": keys, "policies": all.policies,
+            "mirroredTables": self.mirrors.iter().map(Mirror::path).collect::<Vec<_>>(),
         });
         run.report.out.result("MigrationPlan", &object, || {
             let rows = self.buckets.iter().map(|Bucket { listing, settings, inventory }| {
@@ -166,4 +265,20 @@ impl Plan {
             )
         })
     }
+}
+
+/// The target's claim without the buckets that are gone, whose names others may take. A new one if it has none.
+fn claim_on(run: &Migration, contents: &Contents) -> Claim {
+    let deployment = run.source.deployment.clone();
+    let mut claim = contents.claim().unwrap_or(Claim { deployment, ..Claim::default() });
+    claim.items.retain(|item| match item.split_once(':') {
+        Some(("bucket" | "objects" | "setting", path)) => {
+            contents.buckets.contains(path.split('/').next().unwrap_or_default())
+        }
+        _ => true,
+    });
+    if claim.is_v1 {
+        claim.items.extend(contents.buckets.iter().map(|name| format!("objects:{name}")));
+    }
+    claim
 }

@@ -94,7 +94,7 @@ impl Report {
         };
         let message = format!("blockers in the plan: {}; nothing was changed", blocked.len());
         let remedy = format!(
-            "change each in MinIO, or go on without it, as with --skip '{}'",
+            "change each in one of the stores, or go on without it, as with --skip '{}'",
             escaped(first, &[]).replace('\'', r"'\''")
         );
         Err(ClientError::refused(501, "MigrationBlocked", &message).with_remedy(&remedy))

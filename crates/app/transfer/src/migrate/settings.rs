@@ -1,18 +1,18 @@
 //! The settings of a bucket.
 //!
 //! Lifecycle rules and the quota wait for the final run. Rules would expire versions that MinIO still has, and MinIO
-//! lets a bucket exceed its quota.
+//! lets a bucket exceed its quota. A bucket that the migration has not created gets only the settings that it lacks.
 
 use super::identities::translate;
 use super::{Migration, optional, status_of};
 use lakeport_admin_api as api;
 use lakeport_client::ClientError;
 use lakeport_client::s3::{Element, Request, S3};
-use lakeport_iam::BucketPolicy;
+use lakeport_iam::{BucketPolicy, minio};
 use lakeport_s3_format::lifecycle;
 use reqwest::Method;
 use serde_json::Value;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Subresources that are copied as they are, in this order: Object Lock needs versioning.
 const COPIED: [&str; 4] = ["versioning", "object-lock", "encryption", "tagging"];
@@ -20,6 +20,8 @@ const COPIED: [&str; 4] = ["versioning", "object-lock", "encryption", "tagging"]
 const REMOVABLE: [&str; 3] = ["encryption", "tagging", LIFECYCLE];
 const NOT_COPIED: [&str; 3] = ["notification", "replication", "cors"];
 const LIFECYCLE: &str = "lifecycle";
+const POLICY: &str = "policy";
+const QUOTA: &str = "quota";
 
 pub(super) struct Settings {
     bucket: String,
@@ -29,6 +31,31 @@ pub(super) struct Settings {
     pub(super) policy: Option<Value>,
     pub(super) skips_policy: bool,
     quota: u64,
+    /// The settings that the target has itself. They are neither changed nor compared.
+    own: BTreeSet<&'static str>,
+}
+
+/// The keys on which MinIO's settings would act that a bucket of the target lacked.
+#[derive(Default)]
+pub(super) struct Reach {
+    /// The patterns that the policy names.
+    opened: Vec<String>,
+    /// The prefixes of the rules that expire objects.
+    expired: Vec<String>,
+    has_default_retention: bool,
+}
+
+impl Reach {
+    /// Names the setting that would publish, delete or lock an object. Lifecycle rules spare tables.
+    pub(super) fn of(&self, key: &str, is_in_table: bool) -> Option<&'static str> {
+        if self.opened.iter().any(|pattern| minio::matches(pattern, key)) {
+            Some("bucket policy")
+        } else if !is_in_table && self.expired.iter().any(|prefix| key.starts_with(prefix)) {
+            Some("lifecycle rules")
+        } else {
+            self.has_default_retention.then_some("default retention")
+        }
+    }
 }
 
 impl Settings {
@@ -72,12 +99,94 @@ impl Settings {
             policy: policy.and_then(|policy| translate(report, &item, &policy, Some(bucket))),
             skips_policy,
             quota: run.source.quota(bucket).await?,
+            own: BTreeSet::new(),
         })
     }
 
+    /// For a bucket that the migration has not created: finds the settings that it has itself, and blocks those that differ.
+    pub(super) async fn keep_own(
+        &mut self,
+        run: &Migration,
+        brought: &BTreeSet<String>,
+    ) -> Result<(), ClientError> {
+        let s3 = &run.target.s3;
+        let report = &run.report;
+        let controls = get(s3, &self.bucket, "ownershipControls").await?;
+        if controls.is_some_and(|all| all.text_at("Rule/ObjectOwnership") == "BucketOwnerEnforced")
+        {
+            let why = "its ownership controls in Lakeport hide which versions are copies; delete them until the migration has ended";
+            report.block(&format!("bucket:{}", self.bucket), why);
+        }
+        let wanted = self.names();
+        for name in COPIED.into_iter().chain([LIFECYCLE, POLICY, QUOTA]) {
+            if brought.contains(&self.item(name)) || !self.is_set(run, name).await? {
+                continue;
+            }
+            if wanted.contains(&name) && self.is_equal(run, name).await? {
+                self.own.insert(name);
+                continue;
+            }
+            let item = match name {
+                POLICY => format!("bucket-policy:{}", self.bucket),
+                _ => self.item(name),
+            };
+            match (wanted.contains(&name), run.args.verify_only) {
+                (true, true) if !report.skips(&item) => continue,
+                (_, true) => {}
+                (true, false) => report.block(&item, "it is set differently in Lakeport; make the two equal, or skip the item to keep Lakeport's"),
+                (false, false) => report.note(&item, "only Lakeport has this setting, and it stays"),
+            }
+            self.own.insert(name);
+            self.documents.remove(name);
+            if name == POLICY {
+                self.policy = None;
+                self.skips_policy = true;
+            } else if name == QUOTA {
+                self.quota = 0;
+            }
+        }
+        Ok(())
+    }
+
+    fn item(&self, name: &str) -> String {
+        format!("setting:{}/{name}", self.bucket)
+    }
+
+    /// The items that the claim must have before a run sets them in a bucket that it has not created.
+    pub(super) fn items(&self, is_final: bool) -> Vec<String> {
+        let mut names = self.names();
+        names.retain(|name| {
+            !self.own.contains(name) && (is_final || ![LIFECYCLE, QUOTA].contains(name))
+        });
+        names.into_iter().map(|name| self.item(name)).collect()
+    }
+
+    pub(super) fn reach(&self) -> Reach {
+        let new = |name: &str| self.documents.get(name).filter(|_| !self.own.contains(name));
+        let policy = self.policy.iter().filter(|_| !self.own.contains(POLICY));
+        let paths = policy.flat_map(minio::named_paths);
+        let rules = new(LIFECYCLE).into_iter().flat_map(|rules| &rules.children);
+        let expiring = rules.filter(|rule| {
+            let actions = ["Expiration/Days", "Expiration/Date", "NoncurrentVersionExpiration"];
+            rule.text_at("Status") == "Enabled" && actions.iter().any(|at| rule.find(at).is_some())
+        });
+        let prefix = |rule: &Element| {
+            ["Prefix", "Filter/Prefix", "Filter/And/Prefix"].map(|at| rule.text_at(at)).concat()
+        };
+        let keys = |path: String| match path.split_once('/') {
+            Some((_, keys)) => Some(keys.to_owned()),
+            None => path.ends_with('*').then(|| "*".to_owned()),
+        };
+        Reach {
+            opened: paths.filter_map(keys).collect(),
+            expired: expiring.map(prefix).collect(),
+            has_default_retention: new("object-lock")
+                .is_some_and(|lock| lock.find("Rule/DefaultRetention/Mode").is_some()),
+        }
+    }
+
     pub(super) fn names(&self) -> Vec<&'static str> {
-        let others =
-            [self.policy.is_some().then_some("policy"), (self.quota > 0).then_some("quota")];
+        let others = [self.policy.is_some().then_some(POLICY), (self.quota > 0).then_some(QUOTA)];
         self.documents.keys().copied().chain(others.into_iter().flatten()).collect()
     }
 
@@ -96,56 +205,54 @@ impl Settings {
     }
 
     pub(super) async fn apply(&self, run: &Migration, exists: bool) -> Result<(), ClientError> {
-        let s3 = &run.target.s3;
         if !exists {
-            s3.create_bucket(&self.bucket).await?;
+            run.target.s3.create_bucket(&self.bucket).await?;
         }
-        for name in COPIED {
-            self.apply_document(s3, name).await?;
-        }
-        if !self.has_equal_policy(s3).await? {
-            self.put(s3, "policy", self.policy.as_ref().map(Value::to_string)).await?;
+        for name in COPIED.into_iter().chain([POLICY]) {
+            self.apply_one(run, name).await?;
         }
         Ok(())
     }
 
     pub(super) async fn apply_limits(&self, run: &Migration) -> Result<(), ClientError> {
-        if !self.has_equal_quota(run).await? {
-            let spec = api::QuotaSpec { bytes: self.quota };
-            run.target.api.call(&api::PUT_QUOTA, [&self.bucket], &spec).await?;
-        }
-        self.apply_document(&run.target.s3, LIFECYCLE).await
+        self.apply_one(run, QUOTA).await?;
+        self.apply_one(run, LIFECYCLE).await
     }
 
     pub(super) async fn compare(&self, run: &Migration) -> Result<(), ClientError> {
-        for name in COPIED {
-            self.expect(run, name, self.is_equal(&run.target.s3, name).await?);
+        for name in COPIED.into_iter().chain([POLICY]) {
+            self.compare_one(run, name).await?;
         }
-        self.expect(run, "policy", self.has_equal_policy(&run.target.s3).await?);
         Ok(())
     }
 
     pub(super) async fn compare_limits(&self, run: &Migration) -> Result<(), ClientError> {
-        self.expect(run, LIFECYCLE, self.is_equal(&run.target.s3, LIFECYCLE).await?);
-        self.expect(run, "quota", self.has_equal_quota(run).await?);
+        self.compare_one(run, LIFECYCLE).await?;
+        self.compare_one(run, QUOTA).await
+    }
+
+    async fn compare_one(&self, run: &Migration, name: &str) -> Result<(), ClientError> {
+        if !self.own.contains(name) && !self.is_equal(run, name).await? {
+            let item = format!("bucket:{}", self.bucket);
+            run.report.difference(&item, format!("its {name} setting differs"));
+        }
         Ok(())
     }
 
-    fn expect(&self, run: &Migration, name: &str, is_equal: bool) {
-        if !is_equal {
-            run.report.difference(
-                &format!("bucket:{}", self.bucket),
-                format!("its {name} setting differs"),
-            );
+    async fn apply_one(&self, run: &Migration, name: &str) -> Result<(), ClientError> {
+        if self.own.contains(name) || self.is_equal(run, name).await? {
+            return Ok(());
         }
-    }
-
-    async fn apply_document(&self, s3: &S3, name: &str) -> Result<(), ClientError> {
-        let document = self.documents.get(name).map(Element::to_xml);
-        if (document.is_some() || REMOVABLE.contains(&name)) && !self.is_equal(s3, name).await? {
-            self.put(s3, name, document).await?;
+        let s3 = &run.target.s3;
+        match (name, self.documents.get(name)) {
+            (QUOTA, _) => {
+                let spec = api::QuotaSpec { bytes: self.quota };
+                run.target.api.call(&api::PUT_QUOTA, [&self.bucket], &spec).await.map(drop)
+            }
+            (POLICY, _) => self.put(s3, name, self.policy.as_ref().map(Value::to_string)).await,
+            (_, None) if !REMOVABLE.contains(&name) => Ok(()),
+            (_, document) => self.put(s3, name, document.map(Element::to_xml)).await,
         }
-        Ok(())
     }
 
     async fn put(&self, s3: &S3, name: &str, document: Option<String>) -> Result<(), ClientError> {
@@ -160,7 +267,22 @@ impl Settings {
         result
     }
 
-    async fn is_equal(&self, s3: &S3, name: &str) -> Result<bool, ClientError> {
+    /// Whether the target's bucket has a setting.
+    async fn is_set(&self, run: &Migration, name: &str) -> Result<bool, ClientError> {
+        Ok(match name {
+            POLICY => get_policy(&run.target.s3, &self.bucket).await?.is_some(),
+            QUOTA => self.target_quota(run).await? > 0,
+            _ => get(&run.target.s3, &self.bucket, name).await?.is_some(),
+        })
+    }
+
+    async fn is_equal(&self, run: &Migration, name: &str) -> Result<bool, ClientError> {
+        let s3 = &run.target.s3;
+        if name == POLICY {
+            return Ok(self.skips_policy || get_policy(s3, &self.bucket).await? == self.policy);
+        } else if name == QUOTA {
+            return Ok(self.target_quota(run).await? == self.quota);
+        }
         let found = get(s3, &self.bucket, name).await?;
         let wanted = self.documents.get(name);
         let found = found.as_ref();
@@ -171,13 +293,9 @@ impl Settings {
         Ok(wanted.and_then(canonical) == found.and_then(canonical))
     }
 
-    async fn has_equal_policy(&self, s3: &S3) -> Result<bool, ClientError> {
-        Ok(self.skips_policy || get_policy(s3, &self.bucket).await? == self.policy)
-    }
-
-    async fn has_equal_quota(&self, run: &Migration) -> Result<bool, ClientError> {
+    async fn target_quota(&self, run: &Migration) -> Result<u64, ClientError> {
         let found = optional(run.target.api.get(&api::GET_QUOTA, [&self.bucket]).await)?;
-        Ok(found.map_or(0, |quota| quota.bytes) == self.quota)
+        Ok(found.map_or(0, |quota| quota.bytes))
     }
 }
 

@@ -1,29 +1,22 @@
 //! The target: what it contains, and whether this migration may write to it.
 
+use super::claim::{self, Claim};
+use super::identities::{DESCRIPTION, is_migrated};
 use super::minio::needs_root;
 use lakeport_admin_api as api;
 use lakeport_client::alias_file::Alias;
 use lakeport_client::api::Api;
+use lakeport_client::catalog::Catalog;
 use lakeport_client::s3::S3;
 use lakeport_client::store::Store;
 use lakeport_client::{ClientError, Trust};
 use lakeport_metadata::control::ldap_dn;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A disabled group without members, whose description holds the [`Claim`].
-pub(super) const CLAIM_GROUP: &str = "minio-migration";
-const CLAIM_PREFIX: &str = "Migration in progress from MinIO ";
-
-/// Says that a store was empty when a migration began, which has not ended.
-pub(super) struct Claim {
-    deployment: String,
-    /// The access keys of the root that the migration created.
-    pub(super) root_keys: Vec<String>,
-}
-
 pub(super) struct Target {
     pub(super) s3: S3,
     pub(super) api: Api,
+    pub(super) catalog: Catalog,
 }
 
 /// The buckets and identities of the target at one time.
@@ -40,7 +33,8 @@ impl Target {
         let api = Api::new(alias.clone(), trust)?;
         // This fails early unless the target is a Lakeport store that accepts the key.
         api.get(&api::GET_CLUSTER, []).await?;
-        Ok(Self { s3: S3::new(Store::new(alias, trust)?), api })
+        let catalog = Catalog::new(alias.clone(), trust)?;
+        Ok(Self { s3: S3::new(Store::new(alias, trust)?), api, catalog })
     }
 
     pub(super) async fn contents(&self) -> Result<Contents, ClientError> {
@@ -75,53 +69,113 @@ impl Target {
         })
     }
 
-    pub(super) async fn claim(
-        &self,
-        deployment: &str,
-        root_keys: impl Iterator<Item = &String>,
-    ) -> Result<(), ClientError> {
-        let keys: BTreeSet<String> = root_keys.map(|key| format!(" {key}")).collect();
+    /// Stores a claim that has gained items. Last pages come first, so that an interruption loses none of the others.
+    pub(super) async fn extend_claim(&self, claim: &Claim) -> Result<(), ClientError> {
+        for (at, page) in claim.pages().into_iter().enumerate().rev() {
+            self.put_page(at, page).await?;
+        }
+        Ok(())
+    }
+
+    /// Stores a claim that has lost items.
+    pub(super) async fn reduce_claim(&self, claim: &Claim) -> Result<(), ClientError> {
+        let pages = claim.pages();
+        let n_pages = pages.len();
+        for (at, page) in pages.into_iter().enumerate() {
+            self.put_page(at, page).await?;
+        }
+        self.delete_pages(n_pages).await
+    }
+
+    /// Ends the migration: later runs find its copies without a claim, and refuse the store.
+    pub(super) async fn release(&self) -> Result<(), ClientError> {
+        self.delete_pages(0).await
+    }
+
+    async fn put_page(&self, at: usize, page: String) -> Result<(), ClientError> {
         let change = api::UserGroupChange {
-            description: Some(format!("{CLAIM_PREFIX}{deployment}{}", String::from_iter(keys))),
+            description: Some(page),
             enabled: Some(false),
             ..api::UserGroupChange::default()
         };
-        self.api.call(&api::PUT_USER_GROUP, [CLAIM_GROUP], &change).await.map(drop)
+        self.api.call(&api::PUT_USER_GROUP, [&claim::group_name(at)], &change).await.map(drop)
     }
 
-    /// Ends the migration: later runs find a store that is not empty.
-    pub(super) async fn release(&self) -> Result<(), ClientError> {
-        self.api.call(&api::DELETE_USER_GROUP, [CLAIM_GROUP], &()).await
+    async fn delete_pages(&self, first: usize) -> Result<(), ClientError> {
+        let groups = self.api.get(&api::LIST_USER_GROUPS, []).await?.groups;
+        let names: BTreeSet<_> = groups.into_iter().map(|group| group.name).collect();
+        for name in (first..).map(claim::group_name).take_while(|name| names.contains(name)) {
+            self.api.call(&api::DELETE_USER_GROUP, [&name], &()).await?;
+        }
+        Ok(())
     }
 }
 
 impl Contents {
     pub(super) fn claim(&self) -> Option<Claim> {
-        let text = self.groups.get(CLAIM_GROUP)?.description.strip_prefix(CLAIM_PREFIX)?;
-        let mut words = text.split(' ').map(str::to_owned);
-        Some(Claim { deployment: words.next()?, root_keys: words.collect() })
+        let groups = (0..).map_while(|at| self.groups.get(&claim::group_name(at)));
+        let mut claim = Claim::parse(groups.map(|group| group.description.as_str()))?;
+        if claim.is_v1 {
+            claim.items.extend(self.marked_items());
+        }
+        Some(claim)
     }
 
-    /// Refuses a store that is neither empty nor claimed for this MinIO.
-    pub(super) fn check_writable(&self, deployment: &str) -> Result<(), ClientError> {
-        let first = [
-            ("bucket", self.buckets.first()),
-            ("user", self.users.keys().next()),
-            ("group", self.groups.keys().next()),
-        ];
-        let first = first.into_iter().find_map(|(kind, name)| Some((kind, name?)));
-        let why = match (self.claim(), first) {
-            (Some(claim), _) if claim.deployment != deployment => {
-                format!("it holds a migration from another MinIO, {}", claim.deployment)
-            }
-            (None, Some((kind, name))) => format!("it has the {kind} '{name}'"),
-            _ => return Ok(()),
-        };
-        let message = format!("the target is not empty: {why}; nothing was changed");
-        Err(ClientError::refused(409, "TargetNotEmpty", &message).with_remedy(
-            "migrate to a store without buckets, users and groups; --verify-only compares any two",
-        ))
+    /// The access keys of migrated users, and the translated policies. They stand in for a claim that does not list them.
+    pub(super) fn marked_items(&self) -> BTreeSet<String> {
+        let users = self.users.values().filter(|user| user.description == DESCRIPTION);
+        let keys = users.flat_map(|user| &user.access_keys).map(|id| format!("key:{id}"));
+        let policies = self.policies.values().filter(|policy| is_migrated(&policy.document));
+        keys.chain(policies.map(|policy| format!("policy:{}", policy.name))).collect()
     }
+
+    /// Returns the user of each access key.
+    pub(super) fn key_owners(&self) -> BTreeMap<&str, &str> {
+        let of_users = self
+            .users
+            .values()
+            .flat_map(|user| user.access_keys.iter().map(|id| (id.as_str(), user.name.as_str())));
+        of_users.chain(self.root_keys.iter().map(|id| (id.as_str(), "root"))).collect()
+    }
+
+    /// Refuses a store in which another migration is in progress, or one has ended.
+    pub(super) fn check_writable(&self, deployment: &str) -> Result<(), ClientError> {
+        let mut groups = self.groups.values();
+        if let Some(group) = groups
+            .find(|group| claim::is_group_name(&group.name) && !claim::is_page(&group.description))
+        {
+            let why = format!("it has a group '{}', and a migration needs that name", group.name);
+            return Err(refusal(&why, "remove that group"));
+        }
+        if let Some(claim) = self.claim() {
+            if claim.deployment == deployment {
+                return Ok(());
+            }
+            let why = format!("it holds a migration from another MinIO, {}", claim.deployment);
+            return Err(refusal(&why, "migrate to another store; --verify-only compares any two"));
+        }
+        let users = self.users.values().map(|user| ("user", &user.name, &user.description));
+        let groups = self.groups.values().map(|group| ("group", &group.name, &group.description));
+        match users.chain(groups).find(|(.., description)| *description == DESCRIPTION) {
+            Some((kind, name, _)) => Err(ended(&format!("the {kind} '{name}'"))),
+            None => Ok(()),
+        }
+    }
+}
+
+/// The error for something that a migration has brought, and that no claim covers.
+pub(super) fn ended(what: &str) -> ClientError {
+    refusal(
+        &format!(
+            "{what} is from a migration that has ended, and another run would undo later changes"
+        ),
+        "copy single objects with `lakeport cp`; --verify-only compares the stores",
+    )
+}
+
+fn refusal(why: &str, remedy: &str) -> ClientError {
+    let message = format!("the target can't take this migration: {why}; nothing was changed");
+    ClientError::refused(409, "TargetNotEmpty", &message).with_remedy(remedy)
 }
 
 pub(super) async fn bucket_names(s3: &S3) -> Result<BTreeSet<String>, ClientError> {

@@ -1,165 +1,368 @@
-//! The rounds of one table, and what is printed of them.
+//! The rounds of one table: when they run, when they vacuum, and who is told of them.
 
 use super::Mirror;
-use async_trait::async_trait;
+use super::lines::Line;
+use super::report::Record;
+use super::round::State;
+pub(super) use super::round::{Identity, Round, Stop, Table, waiting};
+use lakeport_admin_api::MirrorProgress;
 use lakeport_client::ClientError;
-use lakeport_types::format_size as human_bytes;
-use serde::Serialize;
-use serde_json::json;
+use lakeport_diagnostics::Warning;
+use lakeport_table_read::TableKind;
 use std::cell::Cell;
-use std::pin::pin;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 const PROGRESS_EVERY: Duration = Duration::from_secs(10);
+const VACUUM_FAILED: &str = "VacuumFailed";
 
-#[async_trait(?Send)]
-pub(super) trait Table {
-    /// Copies the commits that the source has now.
-    async fn catch_up(&mut self, round: &Round) -> Result<(), ClientError>;
-
-    /// Deletes the files that the source has deleted. Called only right after a successful [`Self::catch_up`].
-    async fn vacuum(&mut self, round: &Round) -> Result<(), ClientError>;
+/// A table, and what its earlier rounds have shown.
+pub(super) struct Follower<'a> {
+    table: Box<dyn Table + 'a>,
+    chores: Chores,
+    status: Status<'a>,
 }
 
-/// What a round has done so far.
-#[derive(Default, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub(super) struct Round {
-    pub(super) commits: Cell<u64>,
-    pub(super) files: Cell<u64>,
-    pub(super) bytes: Cell<u64>,
-    pub(super) deleted_files: Cell<u64>,
-    pub(super) pending_files: Cell<usize>,
-    /// When the source got the oldest commit that a mirrored table lacked.
-    #[serde(skip)]
-    pub(super) behind_since_ms: Cell<Option<u64>>,
-    /// Whether a commit has told of a vacuum.
-    #[serde(skip)]
-    pub(super) saw_vacuum: Cell<bool>,
+/// How the rounds of a table have ended.
+pub(super) enum End {
+    Current,
+    Behind,
+    /// The table goes on under another name than this one.
+    Renamed(String),
 }
 
-/// Why a table can't be followed any more.
-#[derive(Clone, Copy)]
-pub(super) enum Stop {
-    Rebuilt,
-    Missed,
-    LocalWrite,
-    Outside,
-}
-
-impl Stop {
-    const CODES: [&str; 4] = ["SourceRebuilt", "LogMissed", "LocalWrite", "FileOutsideTable"];
-
-    pub(super) fn because(self, detail: &str) -> ClientError {
-        let again = "to start over, delete the copy with `lakeport table remove --purge`, mirror it again, and have recipients restart their streams";
-        let (what, remedy) = match self {
-            Self::Rebuilt => ("the source's table was rebuilt or rolled back", again),
-            Self::Missed => ("the source has cleaned up commits that were not mirrored yet", again),
-            Self::LocalWrite => (
-                "the table here has content that is not from the source",
-                "if writers have switched to it, stop mirroring it; otherwise mirror to another place, or discard it with `lakeport table remove --purge`",
-            ),
-            Self::Outside => (
-                "the source names a file that can't be mirrored",
-                "a Delta table needs relative paths, and an Iceberg table all files in its location, in a bucket with the warehouse's name",
-            ),
-        };
-        ClientError::refused(409, Self::CODES[self as usize], &format!("{what}: {detail}"))
-            .with_remedy(remedy)
-    }
-}
-
-/// Runs one round, or with `--follow` rounds until the table is stopped. Returns whether it is current.
-pub(super) async fn follow(
-    mirror: &Mirror<'_>,
+/// The name and the folder under which a catalog's table was last seen.
+pub(super) struct Holder {
     name: String,
-    mut table: Box<dyn Table + '_>,
-) -> Result<bool, ClientError> {
-    let args = mirror.args;
-    let mut vacuum_at = Instant::now();
-    let mut was_current = false;
-    loop {
-        let turn = mirror.rounds.acquire().await;
-        let round = Round::default();
-        let mut work = pin!(async {
-            table.catch_up(&round).await?;
-            if !args.no_vacuum && (round.saw_vacuum.get() || vacuum_at <= Instant::now()) {
-                vacuum_at = Instant::now() + args.vacuum_interval;
-                table.vacuum(&round).await.map_err(|error| {
-                    let message = format!("files that the source has vacuumed may remain: {error}");
-                    ClientError::refused(500, "VacuumFailed", &message).with_remedy(
-                        "deal with the cause and run the command again, or pass --no-vacuum",
-                    )
-                })?;
+    folder: String,
+}
+
+/// What is done after a table has caught up.
+#[derive(Default)]
+struct Chores {
+    /// Whether a vacuum is due whatever the time.
+    is_vacuum_due: bool,
+    /// When this process last began a vacuum.
+    vacuum_tried_ms: Option<u64>,
+    /// When it began the last one that succeeded.
+    vacuumed_ms: Option<u64>,
+    /// Whether a round has caught up before.
+    has_caught_up: bool,
+    has_name: bool,
+}
+
+/// What the user and the store were told.
+struct Status<'a> {
+    mirror: &'a Mirror<'a>,
+    name: String,
+    kind: TableKind,
+    /// That of a catalog's table is unknown until a round has loaded it.
+    identity: Option<Identity>,
+    state: State,
+    /// The message of the last round's error.
+    error: Option<String>,
+    /// The warnings of the last round that succeeded, and of those since.
+    warnings: Vec<Warning>,
+    is_copied: bool,
+    /// When the last round began that left the table current.
+    current_at_ms: Option<u64>,
+    vacuumed_ms: Option<u64>,
+}
+
+impl<'a> Follower<'a> {
+    pub(super) fn of_catalog(
+        mirror: &'a Mirror<'a>,
+        name: String,
+        table: Box<dyn Table + 'a>,
+    ) -> Self {
+        let status = Status {
+            mirror,
+            name,
+            kind: TableKind::Iceberg,
+            identity: None,
+            state: State::Copying,
+            error: None,
+            warnings: Vec::new(),
+            is_copied: false,
+            current_at_ms: None,
+            vacuumed_ms: None,
+        };
+        Self { table, chores: Chores::default(), status }
+    }
+
+    pub(super) fn of_folder(
+        mirror: &'a Mirror<'a>,
+        table: Box<dyn Table + 'a>,
+        kind: TableKind,
+        identity: Identity,
+    ) -> Self {
+        let mut follower = Self::of_catalog(mirror, identity.target.to_string(), table);
+        follower.status.kind = kind;
+        follower.status.identity = Some(identity);
+        follower
+    }
+
+    pub(super) fn name(&self) -> &str {
+        &self.status.name
+    }
+
+    /// Runs one round, or with `--follow` rounds for as long as the table has this name.
+    pub(super) async fn run(mut self) -> Result<End, ClientError> {
+        let mirror = self.status.mirror;
+        let mut was_gone = false;
+        loop {
+            let round = Round::default();
+            round.identity.replace(self.status.identity.clone());
+            let began_ms = mirror.now_ms();
+            let error = self.run_round(&round).await?;
+            let is_gone = error.as_ref().is_some_and(|error| error.code() == Stop::Gone.code());
+            let may_be_renamed = is_gone && mirror.args.follow && mirror.args.catalog.is_some();
+            if may_be_renamed && self.status.hand_over() {
+                return Ok(End::Renamed(self.status.name));
+            } else if may_be_renamed && !was_gone {
+                mirror.look_again.notify_one();
+            } else {
+                self.status.vacuumed_ms = self.chores.vacuumed_ms;
+                self.status.tell_end(&round, began_ms, error.as_ref())?;
             }
-            Ok::<_, ClientError>(())
+            was_gone = is_gone;
+            if !mirror.args.follow {
+                return Ok(if error.is_none() { End::Current } else { End::Behind });
+            }
+            tokio::time::sleep(mirror.args.interval).await;
+        }
+    }
+
+    /// Returns the error of the round. It fails itself only if it can't print.
+    async fn run_round(&mut self, round: &Round) -> Result<Option<ClientError>, ClientError> {
+        let Self { table, chores, status } = self;
+        let mirror = status.mirror;
+        let kind = status.kind;
+        let has_turn = Cell::new(false);
+        let mut work = Box::pin(async {
+            let _turn = mirror.rounds.acquire().await;
+            has_turn.set(true);
+            let caught_up = table.catch_up(round).await;
+            // In a first round, the commits that are copied may be followed by a vacuum that none of them tells of.
+            let has_resumed = !chores.has_caught_up && round.commits.get() > 0;
+            chores.is_vacuum_due |= round.saw_vacuum.get() || has_resumed;
+            caught_up?;
+            chores.has_caught_up = true;
+            let named = chores.give_name(mirror, kind, round).await;
+            chores.vacuum(mirror, &mut **table, round).await.and(named)
         });
-        let error = loop {
+        loop {
             match tokio::time::timeout(PROGRESS_EVERY, &mut work).await {
-                Ok(done) => break done.err(),
-                Err(_) => report(mirror, &name, &round, "copying", None)?,
+                Ok(done) => return Ok(done.err().or_else(|| round.unconfirmed.take())),
+                Err(_) => status.tell_progress(round, has_turn.get())?,
             }
-        };
-        drop(turn);
-        let state = match &error {
-            None => "current",
-            Some(error) if Stop::CODES.contains(&error.code()) => "stopped",
-            Some(_) => "failed",
-        };
-        if !was_current || error.is_some() || round.commits.get() + round.deleted_files.get() > 0 {
-            report(mirror, &name, &round, state, error.as_ref())?;
         }
-        was_current = error.is_none();
-        if !args.follow || state == "stopped" {
-            return Ok(was_current);
-        }
-        tokio::time::sleep(args.interval).await;
     }
 }
 
-/// Reports a folder or namespace whose tables can't be mirrored. The others go on, and the command fails at its end.
-pub(super) fn leave_out(
-    mirror: &Mirror<'_>,
-    name: &str,
-    error: &ClientError,
-) -> Result<(), ClientError> {
-    if !mirror.left_out.borrow_mut().insert(name.to_owned()) {
-        return Ok(());
+impl Chores {
+    async fn give_name(
+        &mut self,
+        mirror: &Mirror<'_>,
+        kind: TableKind,
+        round: &Round,
+    ) -> Result<(), ClientError> {
+        let identity = round.identity.borrow().clone();
+        if let (Some(names), Some(identity)) = (&mirror.names, identity)
+            && kind == TableKind::Delta
+            && !self.has_name
+        {
+            names.give(&identity.target, mirror.context).await?;
+            self.has_name = true;
+        }
+        Ok(())
     }
-    report(mirror, name, &Round::default(), "failed", Some(error))
+
+    /// Lists the table's files if that is due. The store remembers when it was last done, so that a new process need not begin with it.
+    async fn vacuum(
+        &mut self,
+        mirror: &Mirror<'_>,
+        table: &mut dyn Table,
+        round: &Round,
+    ) -> Result<(), ClientError> {
+        let args = mirror.args;
+        let now_ms = mirror.now_ms();
+        let identity = round.identity.borrow().clone();
+        let last_ms = self.vacuum_tried_ms.or_else(|| {
+            let identity = identity.as_ref().filter(|one| !mirror.had_nested(&one.source))?;
+            let earlier = mirror.reporter.earlier(&identity.target.prefix)?;
+            let has_failed =
+                earlier.error.as_ref().is_some_and(|error| error.code == VACUUM_FAILED);
+            let seconds = earlier.vacuum_age_seconds.filter(|_| !has_failed)?;
+            Some(mirror.reporter.time_of_age(seconds))
+        });
+        let is_recent = last_ms.is_some_and(|last_ms| {
+            Duration::from_millis(now_ms.abs_diff(last_ms)) < args.vacuum_interval
+        });
+        if round.is_first_copy.get() && !args.finish {
+            // It has just copied the files that the source lists.
+            self.is_vacuum_due = false;
+            self.vacuum_tried_ms = Some(now_ms);
+            self.vacuumed_ms = Some(now_ms);
+        } else if !args.no_vacuum && (self.is_vacuum_due || args.finish || !is_recent) {
+            self.is_vacuum_due = false;
+            self.vacuum_tried_ms = Some(now_ms);
+            table.vacuum(round).await.map_err(|error| {
+                let message = format!("files that the source has vacuumed may remain: {error}");
+                ClientError::refused(500, VACUUM_FAILED, &message).with_remedy(
+                    "deal with the cause and run the command again, or pass --no-vacuum",
+                )
+            })?;
+            self.vacuumed_ms = Some(now_ms);
+        }
+        // A catalog lists its own tables, wherever they are.
+        let searched = identity.map(|identity| identity.source).filter(|_| args.catalog.is_none());
+        match (searched, round.nested.take()) {
+            (Some(source), Some(nested)) => mirror.skip_nested(&source, nested),
+            _ => Ok(()),
+        }
+    }
 }
 
-fn report(
-    mirror: &Mirror<'_>,
-    name: &str,
-    round: &Round,
-    state: &str,
-    error: Option<&ClientError>,
-) -> Result<(), ClientError> {
-    let out = mirror.context.out;
-    let now_ms = mirror.transfer.target.store().now().0;
-    let lag = round
-        .behind_since_ms
-        .get()
-        .map(|since_ms| Duration::from_millis(now_ms.saturating_sub(since_ms)).as_secs_f64());
-    let mut object = json!(round);
-    (object["table"], object["state"], object["lagSeconds"]) =
-        (name.into(), state.into(), lag.into());
-    if let Some(error) = error {
-        (object["status"], object["error"]) = ("error".into(), error.to_json()["error"].take());
-        let text =
-            format!("{:<8} {name}: {error}\n{:<8} {}", state.to_uppercase(), "", error.remedy());
-        return out.result("MirrorRound", &object, || text.trim_end().to_owned());
+impl Status<'_> {
+    /// Takes over which table the round has found under this name, and prints its new warnings.
+    fn learn_from(&mut self, round: &Round) {
+        let mirror = self.mirror;
+        if let Some(now) = round.identity.borrow().clone() {
+            let has_moved = |before: &&Identity| {
+                before.target.prefix != now.target.prefix
+                    && (before.id == now.id || before.id.is_empty())
+            };
+            if let Some(before) = self.identity.as_ref().filter(has_moved) {
+                mirror.reporter.forget(&before.target.prefix);
+            }
+            self.identity = Some(now);
+        }
+        self.is_copied |= round.version.get().is_some();
+        for warning in round.warnings.borrow().iter() {
+            if !self.warnings.contains(warning) {
+                mirror.context.out.warning(&warning.about(&self.name));
+                self.warnings.push(warning.clone());
+            }
+        }
     }
-    let commits = round.commits.get();
-    let files = round.files.get();
-    let bytes = human_bytes(round.bytes.get());
-    let mut parts = vec![format!("{state:<8} {name}: commits {commits}, files {files} ({bytes})")];
-    parts.extend(
-        Some(round.pending_files.get()).filter(|n| *n > 0).map(|n| format!("at least {n} to go")),
-    );
-    parts
-        .extend(Some(round.deleted_files.get()).filter(|n| *n > 0).map(|n| format!("deleted {n}")));
-    parts.extend(lag.map(|seconds| format!("lag {seconds:.1} s")));
-    out.done("MirrorRound", &object, &parts.join(", "))
+
+    /// Records that the table with this id has this name now.
+    fn hold(&self) {
+        if let Some(identity) = self.identity.as_ref().filter(|one| !one.id.is_empty()) {
+            let holder = Holder { name: self.name.clone(), folder: identity.target.prefix.clone() };
+            self.mirror.holders.borrow_mut().insert(identity.id.clone(), holder);
+        }
+    }
+
+    /// Returns whether the table was found under another name, whose rounds report on it from now on.
+    fn hand_over(&self) -> bool {
+        let Some(identity) = &self.identity else {
+            // It has left the catalog since that was listed, before anything was copied.
+            return true;
+        };
+        let holders = self.mirror.holders.borrow();
+        let Some(holder) = holders.get(&identity.id).filter(|holder| holder.name != self.name)
+        else {
+            return false;
+        };
+        if holder.folder != identity.target.prefix {
+            self.mirror.reporter.forget(&identity.target.prefix);
+        }
+        true
+    }
+
+    /// Tells of a round that takes long, or that waits long for its turn.
+    fn tell_progress(&mut self, round: &Round, has_turn: bool) -> Result<(), ClientError> {
+        self.learn_from(round);
+        // A table that has failed stays so until a round succeeds.
+        if self.error.is_none() {
+            self.state = State::Copying;
+            self.report(round, None);
+        }
+        if !has_turn {
+            return Ok(());
+        }
+        Line { name: &self.name, round, state: State::Copying, error: None, is_repeated: false }
+            .print(self.mirror)
+    }
+
+    fn tell_end(
+        &mut self,
+        round: &Round,
+        began_ms: u64,
+        error: Option<&ClientError>,
+    ) -> Result<(), ClientError> {
+        self.learn_from(round);
+        let state = State::after(error);
+        let message = error.map(ClientError::to_string);
+        let has_worked = round.commits.get() + round.deleted_files.get() > 0;
+        let is_repeated = state == self.state;
+        let is_news = has_worked || !is_repeated || message != self.error;
+        self.state = state;
+        self.error = message;
+        if state == State::Current {
+            self.current_at_ms = Some(began_ms);
+        }
+        if matches!(state, State::Current | State::Unconfirmed) {
+            self.is_copied = true;
+            self.warnings.clone_from(&round.warnings.borrow());
+        }
+        if state != State::Stopped {
+            self.hold();
+        }
+        self.report(round, error);
+        if !is_news {
+            return Ok(());
+        }
+        Line { name: &self.name, round, state, error, is_repeated }.print(self.mirror)
+    }
+
+    /// Hands the table's state to the next report.
+    fn report(&self, round: &Round, error: Option<&ClientError>) {
+        let mirror = self.mirror;
+        let is_following = mirror.args.follow;
+        let Some(identity) =
+            self.identity.as_ref().filter(|one| one.target.bucket == mirror.to.bucket)
+        else {
+            return;
+        };
+        let folder = &identity.target.prefix;
+        let progress = match self.state {
+            State::Current => MirrorProgress::Current,
+            // A table whose writer keeps committing is one commit behind, and no fault.
+            State::Unconfirmed
+                if is_following
+                    && (round.behind_since_ms.get().is_none() || round.commits.get() > 0) =>
+            {
+                MirrorProgress::Current
+            }
+            State::Copying | State::Unconfirmed => MirrorProgress::Copying,
+            State::Waiting if is_following => MirrorProgress::Copying,
+            State::Waiting | State::Failed => MirrorProgress::Failed,
+            State::Stopped | State::Skipped => MirrorProgress::Stopped,
+        };
+        let source = match &mirror.args.catalog {
+            Some(catalog) => format!("{} {}", catalog.uri, self.name),
+            None => mirror.url_of(&identity.source),
+        };
+        let is_current = progress == MirrorProgress::Current;
+        let mut record =
+            Record::new(self.kind, source, progress).with_error(error.filter(|_| !is_current));
+        record.is_copied = self.is_copied;
+        record.vacuumed_ms = self.vacuumed_ms;
+        if self.kind == TableKind::Delta && !is_following {
+            record.version = round.version.get();
+        }
+        if !is_current && !round.is_first_copy.get() {
+            // A process that keeps restarting must not reset the lag.
+            let inherited = mirror.reporter.earlier(folder).and_then(|table| table.lag_seconds);
+            let inherited = inherited.filter(|_| is_following || error.is_some());
+            record.behind_since_ms = round
+                .behind_since_ms
+                .get()
+                .or(self.current_at_ms)
+                .or(inherited.map(|seconds| mirror.reporter.time_of_age(seconds)));
+        }
+        mirror.reporter.set(folder, record);
+    }
 }

@@ -11,7 +11,8 @@ mod retention;
 mod store;
 
 pub(crate) use retention::longest;
-pub(crate) use store::{Document, Entry, Manifest, Store, internal};
+pub use store::{Document, Store};
+pub(crate) use store::{Entry, Manifest, internal};
 
 use crate::audit::Audit;
 use crate::journal::{Cause, Gap, Segment, Stream, node_of};

@@ -4,7 +4,7 @@ use crate::journal::{Extent, Gap, Segment, Stream, compress, decompress};
 use futures::TryStreamExt;
 use lakeport_object::{
     BucketHandle, CreateBucket, DeleteItem, DeleteRequest, Engine, Error, GetRequest, ListObjects,
-    PutRequest, Versioning, body_of,
+    ObjectInfo, PutRequest, Versioning, body_of,
 };
 use lakeport_proto::index::Precondition;
 use lakeport_types::{BucketName, ErrorClass, HasClass, ObjectKey};
@@ -63,11 +63,11 @@ pub(crate) struct Manifest {
 }
 
 /// An object of compressed JSON, as it was read.
-pub(crate) struct Document<T> {
+pub struct Document<T> {
     key: String,
     /// `None` if there was no such object.
     etag: Option<String>,
-    pub(crate) content: T,
+    pub content: T,
 }
 
 impl<T> Document<T> {
@@ -76,7 +76,8 @@ impl<T> Document<T> {
     }
 }
 
-pub(crate) struct Store {
+/// The hidden bucket. The archive's keys begin with a node's number, so others may keep documents under other prefixes.
+pub struct Store {
     engine: Engine,
     bucket: BucketHandle,
 }
@@ -93,15 +94,15 @@ fn if_found<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
 }
 
 impl Store {
-    /// `None` until something is archived.
-    pub(crate) async fn open(engine: &Engine) -> Result<Option<Self>, Error> {
+    /// Returns `None` until something is stored.
+    pub async fn open(engine: &Engine) -> Result<Option<Self>, Error> {
         let name = BucketName::stored(BucketName::AUDIT_ARCHIVE).map_err(internal)?;
         let bucket = if_found(engine.bucket(&name).await)?;
         let engine = engine.clone();
         Ok(bucket.map(|bucket| Self { engine, bucket }))
     }
 
-    pub(super) async fn create(engine: &Engine) -> Result<Self, Error> {
+    pub async fn create(engine: &Engine) -> Result<Self, Error> {
         if let Some(store) = Self::open(engine).await? {
             return Ok(store);
         }
@@ -123,11 +124,20 @@ impl Store {
 
     /// Keys and sizes.
     pub(crate) async fn objects(&self, prefix: String) -> Result<Vec<(String, u64)>, Error> {
+        self.list(prefix, |info| (info.key, info.size)).await
+    }
+
+    /// Lists keys with their ETags.
+    pub async fn etags(&self, prefix: String) -> Result<Vec<(String, String)>, Error> {
+        self.list(prefix, |info| (info.key, info.etag)).await
+    }
+
+    async fn list<T>(&self, prefix: String, item: fn(ObjectInfo) -> T) -> Result<Vec<T>, Error> {
         let mut request = ListObjects::new(&self.bucket, prefix, PAGE);
         let mut objects = Vec::new();
         loop {
             let page = self.engine.list_objects(&request).await?;
-            objects.extend(page.objects.into_iter().map(|info| (info.key, info.size)));
+            objects.extend(page.objects.into_iter().map(item));
             match page.next_after {
                 Some(after) => request.after = after,
                 None => return Ok(objects),
@@ -173,7 +183,7 @@ impl Store {
     }
 
     /// Reads a document. One that does not exist has the default content.
-    pub(crate) async fn document<T>(&self, key: String) -> Result<Document<T>, Error>
+    pub async fn document<T>(&self, key: String) -> Result<Document<T>, Error>
     where
         T: DeserializeOwned + Default + Send + 'static,
     {
@@ -192,7 +202,7 @@ impl Store {
     }
 
     /// Writes a document, unless another node has written it since it was read.
-    pub(crate) async fn replace<T>(&self, document: Document<T>) -> Result<(), Error>
+    pub async fn replace<T>(&self, document: Document<T>) -> Result<(), Error>
     where
         T: Serialize + Send + 'static,
     {
@@ -236,7 +246,7 @@ impl Store {
         self.delete_key(entry.key()).await
     }
 
-    pub(crate) async fn delete_key(&self, key: String) -> Result<(), Error> {
+    pub async fn delete_key(&self, key: String) -> Result<(), Error> {
         let request = DeleteRequest {
             bucket: &self.bucket,
             item: DeleteItem::new(ObjectKey::new(key).map_err(internal)?, None),

@@ -1,6 +1,7 @@
 //! Derives the state of a shared table.
 
 use super::audience::{Audience, Refusal};
+use super::mirror::Fault;
 use super::record::{self, CHANGED_FOR_MS};
 use crate::error::AdminError;
 use crate::shares::discovery::NO_LOG;
@@ -40,6 +41,7 @@ pub(super) enum Cause {
     TableWithheld,
     TableSkipped,
     SourceUnreadable,
+    Mirror(Fault),
     ColumnsChanged,
 }
 
@@ -65,6 +67,7 @@ impl Cause {
             Self::TableWithheld => "TableWithheld",
             Self::TableSkipped => "TableSkipped",
             Self::SourceUnreadable => "SourceUnreadable",
+            Self::Mirror(fault) => fault.name(),
             Self::ColumnsChanged => "ColumnsChanged",
         }
     }
@@ -109,13 +112,15 @@ pub(super) struct Derived {
     pub(super) refusals: Arc<Vec<Refusal>>,
 }
 
-/// Derives a table's state from the checks that a recipient's query passes. `recorded` is its last record in `view`.
+/// Derives a table's state from the checks that a recipient's query passes. `recorded` is its last record in `view`, and
+/// `mirror` the fault of its mirror.
 pub(super) async fn derive(
     sharing: &Pipeline,
     view: &ControlView,
     table: &SharedTable,
     recorded: &TableStateRow,
     audience: &Audience,
+    mirror: Option<Fault>,
 ) -> Result<Derived, AdminError> {
     let conditions = of_control(view, table)?;
     let mut derived = Derived { conditions, row: None, served: None, refusals: Arc::default() };
@@ -134,6 +139,9 @@ pub(super) async fn derive(
             Err(error) if is_for_iceberg_clients(table, recorded, &error) => {}
             Err(error) => conditions.push(of_error(sharing, view, table, error).await),
         }
+    }
+    if !conditions.iter().any(Condition::refuses_all) {
+        conditions.extend(mirror.map(Fault::condition));
     }
     let mut row = recorded.clone();
     if let Some(served) = &derived.served {

@@ -1,12 +1,14 @@
 //! The job that keeps the recorded states of all shared tables current.
 //!
 //! A pass compares each table with what its state was last derived from, and derives only those that differ. That reads
-//! control state, and makes two lookups for a Delta table, whose commits control state does not show.
+//! control state and the records of mirrors, and makes two lookups for a Delta table, whose commits control state does not show.
 
 use super::audience::{Audience, Refusal};
 use super::derive::{Cause, derive, of_absent, of_control};
+use super::mirror::Fault;
 use super::record::{Updates, can_record};
 use crate::error::AdminError;
+use crate::mirrors::{Mirrors, Snapshot};
 use futures::future::join_all;
 use lakeport_jobs::{Failure, JobSet};
 use lakeport_metadata::Freshness;
@@ -49,10 +51,25 @@ struct Seen {
 struct Watched {
     audience: Audience,
     tables: BTreeMap<Uuid, Seen>,
-    /// The revisions of control state and of the share when the last pass began.
-    revisions: Option<(u64, u64)>,
+    /// What the last pass began with.
+    revisions: Option<Revisions>,
     /// When a table needs a look although control state stays the same.
     due: Instant,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Revisions {
+    control: u64,
+    share: u64,
+    /// See [`Snapshot::faults_hash`].
+    mirrors: Option<u64>,
+}
+
+/// The records of mirrors that one pass uses.
+struct MirrorsOfPass {
+    snapshot: Option<Arc<Snapshot>>,
+    /// The revision of control state before they were read. A request may have recorded a later state from newer ones.
+    revision: u64,
 }
 
 /// A table whose state was derived again.
@@ -66,15 +83,16 @@ struct Outcome {
 pub fn watch_table_states(
     jobs: &mut JobSet,
     sharing: &Arc<Pipeline>,
+    mirrors: &Arc<Mirrors>,
     is_leader: Arc<dyn Fn() -> bool + Send + Sync>,
 ) {
-    let state = (Arc::clone(sharing), is_leader);
-    jobs.spawn("share-states", &state, |(sharing, is_leader), job| async move {
+    let state = (Arc::clone(sharing), Arc::clone(mirrors), is_leader);
+    jobs.spawn("share-states", &state, |(sharing, mirrors, is_leader), job| async move {
         job.allow_long_rounds();
         let mut shares = BTreeMap::new();
         loop {
             let began = Instant::now();
-            job.round(Box::pin(pass(&sharing, &mut shares, is_leader()))).await;
+            job.round(Box::pin(pass(&sharing, &mirrors, &mut shares, is_leader()))).await;
             job.pause((began.elapsed() * REST_FACTOR).clamp(REST_MIN, REST_MAX)).await;
         }
     });
@@ -82,6 +100,7 @@ pub fn watch_table_states(
 
 async fn pass(
     sharing: &Pipeline,
+    mirrors: &Mirrors,
     shares: &mut BTreeMap<Uuid, Watched>,
     is_leader: bool,
 ) -> Result<(), Failure> {
@@ -95,6 +114,9 @@ async fn pass(
     drop(view);
     let ids: BTreeSet<Uuid> = all.iter().map(|share| share.id).collect();
     shares.retain(|id, _| ids.contains(id));
+    let snapshot = if all.is_empty() { None } else { mirrors.try_read().await };
+    let faults = snapshot.as_deref().map(Snapshot::faults_hash);
+    let mirrors = MirrorsOfPass { snapshot, revision };
     let mut failure = None;
     for share in all {
         let watched = shares.entry(share.id).or_insert_with(|| Watched {
@@ -103,13 +125,14 @@ async fn pass(
             revisions: None,
             due: Instant::now(),
         });
-        let revisions = Some((revision, share.revision));
+        let revisions =
+            Some(Revisions { control: revision, share: share.revision, mirrors: faults });
         if watched.revisions == revisions && Instant::now() < watched.due {
             continue;
         }
-        let is_edited = watched.revisions.is_none_or(|(_, seen)| seen != share.revision);
+        let is_edited = watched.revisions.is_none_or(|seen| seen.share != share.revision);
         // A failure must not hold up the other shares.
-        if let Err(error) = watched.follow(sharing, share.id, is_edited).await {
+        if let Err(error) = watched.follow(sharing, &mirrors, share.id, is_edited).await {
             watched.tables.clear();
             watched.revisions = None;
             if control(sharing).await?.share_by_id(share.id)?.is_some() {
@@ -130,6 +153,7 @@ impl Watched {
     async fn follow(
         &mut self,
         sharing: &Pipeline,
+        mirrors: &MirrorsOfPass,
         share: Uuid,
         is_edited: bool,
     ) -> Result<(), AdminError> {
@@ -144,7 +168,8 @@ impl Watched {
             for chunk in tables.chunks(TABLES_AT_ONCE) {
                 let mut looks = Vec::new();
                 for table in chunk {
-                    looks.push(self.look(sharing, &view, share, table, earlier.get(&table.id)));
+                    let seen = earlier.get(&table.id);
+                    looks.push(self.look(sharing, mirrors, &view, share, table, seen));
                 }
                 let outcomes = join_all(looks).await;
                 for (table, outcome) in chunk.iter().zip(outcomes) {
@@ -182,6 +207,7 @@ impl Watched {
     async fn look(
         &self,
         sharing: &Pipeline,
+        mirrors: &MirrorsOfPass,
         view: &ControlView,
         share: Uuid,
         table: &SharedTable,
@@ -190,7 +216,10 @@ impl Watched {
         let recorded = view.table_state(share, &table.schema, &table.name)?.unwrap_or_default();
         let entry = view.entry_behind(&table.source)?;
         let entry = entry.map(|(_, entry)| (entry.revision, entry.delta_version));
-        let basis = basis_of(view, table, recorded.revision, entry)?;
+        let snapshot = mirrors.snapshot.as_deref();
+        let snapshot = snapshot.filter(|_| recorded.revision <= mirrors.revision);
+        let fault = Fault::of(snapshot, view, table, &recorded)?;
+        let basis = basis_of(view, table, recorded.revision, entry, fault)?;
         if let Some(seen) = seen.filter(|seen| seen.basis == basis && Instant::now() < seen.due)
             && self.is_same(sharing, view, table, seen).await?
         {
@@ -202,7 +231,7 @@ impl Watched {
         let read = async {
             // The end of the log comes first, so that a commit during the read is noticed in the next pass.
             let log_end = sharing.validator.log_end(table).await;
-            (log_end, derive(sharing, view, table, &recorded, &self.audience).await)
+            (log_end, derive(sharing, view, table, &recorded, &self.audience, fault).await)
         };
         let Ok((log_end, derived)) = timeout(TABLE_TIME_MAX, Box::pin(read)).await else {
             return Ok(Some(Outcome { seen, recorded, row: None }));
@@ -245,17 +274,18 @@ impl Watched {
     }
 }
 
-/// Hashes the control state that a table's state depends on. `entry` has the revision and version of its catalog entry.
+/// Hashes what a table's state depends on besides its files. `entry` has the revision and version of its catalog entry.
 fn basis_of(
     view: &ControlView,
     table: &SharedTable,
     record_revision: u64,
     entry: Option<(u64, u64)>,
+    fault: Option<Fault>,
 ) -> Result<u64, AdminError> {
     let mut hasher = DefaultHasher::new();
     (table.data_revision(), table.options.encode_to_vec(), table.publishing.text())
         .hash(&mut hasher);
-    (record_revision, entry).hash(&mut hasher);
+    (record_revision, entry, fault).hash(&mut hasher);
     for condition in of_control(view, table)? {
         (condition.state, condition.message).hash(&mut hasher);
     }

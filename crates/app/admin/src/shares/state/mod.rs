@@ -7,6 +7,7 @@ mod audience;
 mod derive;
 mod filter_text;
 mod job;
+mod mirror;
 mod record;
 mod remedies;
 pub(super) mod repair;
@@ -14,6 +15,8 @@ mod show;
 mod summary;
 
 pub use job::watch_table_states;
+pub(crate) use mirror::Fault as MirrorFault;
+pub(crate) use remedies::passage;
 pub(crate) use show::add_recorded;
 pub(super) use show::{Scope, control_warnings, describe, refusal};
 pub use summary::StateSummary;

@@ -3,6 +3,7 @@
 use super::derive::{Absent, Cause};
 use super::repair::{Repair, flag};
 use crate::error::AdminError;
+use crate::mirrors::Place;
 use crate::shares::iceberg_views::report;
 use crate::shares::view::some_of;
 use lakeport_admin_api::{
@@ -145,6 +146,9 @@ pub(super) fn of_table(
             let text = "Undo the change of its schema, or set all its filters, masks and listed columns again";
             vec![manual(text), subject.remove()]
         }
+        Cause::Mirror(fault) => {
+            Place::of(view, &table.source)?.map(|place| fault.remedies(&place)).unwrap_or_default()
+        }
         Cause::SuccessorWaits
         | Cause::Property(_)
         | Cause::TableWithheld
@@ -240,7 +244,7 @@ pub(super) fn of_property(property: &str, recipient: Option<&str>) -> TableRemed
 }
 
 /// The remedies as sentences.
-pub(super) fn passage(remedies: &[TableRemedy]) -> String {
+pub(crate) fn passage(remedies: &[TableRemedy]) -> String {
     let sentence = |remedy: &TableRemedy| match &remedy.command {
         Some(command) => format!("{}, run `{command}`", remedy.text),
         None => remedy.text.clone(),

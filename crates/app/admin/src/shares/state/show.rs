@@ -2,10 +2,12 @@
 
 use super::audience::{Audience, Refusal};
 use super::derive::{Cause, Condition, derive, of_absent, of_control};
+use super::mirror::Fault;
 use super::record::{self, Updates};
 use super::{remedies, repair};
 use crate::error::AdminError;
 use crate::json::print_time;
+use crate::mirrors::Place;
 use crate::router::Admin;
 use crate::shares::view::some_of;
 use lakeport_admin_api::{ShareView, TableCondition, TableRemedy, TableState, TableStateName};
@@ -251,11 +253,13 @@ pub(crate) async fn describe(
     let mut updates = Updates::of(share.id);
     updates.follow_names(view, &absent, &not_open)?;
     let audience = Audience::of(share.id);
+    let mirrors = admin.mirrors.try_read().await;
     let deadline = Instant::now() + time_max;
     let mut all_fresh = Vec::new();
     for table in tables_to_derive(view, share.id, scope, &by_name(&not_open))? {
         let recorded = view.table_state(share.id, &table.schema, &table.name)?.unwrap_or_default();
-        let derived = Box::pin(derive(&admin.sharing, view, &table, &recorded, &audience));
+        let fault = Fault::of(mirrors.as_deref(), view, &table, &recorded)?;
+        let derived = Box::pin(derive(&admin.sharing, view, &table, &recorded, &audience, fault));
         let Ok(derived) = timeout_at(deadline, derived).await else {
             break;
         };
@@ -280,7 +284,13 @@ pub(crate) async fn describe(
         let key = key_of(&table.schema, &table.name);
         let mut all = Vec::new();
         for condition in conditions {
-            let one = explain(admin, view, share, table, condition, scope, deadline).await?;
+            let mut one = explain(admin, view, share, table, condition, scope, deadline).await?;
+            if let (Cause::Mirror(fault), Scope::Details(caller)) = (&condition.cause, scope)
+                && let Some(mirrors) = &mirrors
+                && let Some(place) = Place::of(view, &table.source)?
+            {
+                one.message = fault.in_full(caller, mirrors, &place).await?;
+            }
             // An edit warns of the recipients that it locks out.
             if is_details || condition.n_recipients().is_none() {
                 warnings.add(table, condition, &one);

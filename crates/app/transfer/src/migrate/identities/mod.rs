@@ -13,7 +13,7 @@ use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The description of migrated users and groups. A later run changes and removes only those.
-const DESCRIPTION: &str = "Migrated from MinIO";
+pub(super) const DESCRIPTION: &str = "Migrated from MinIO";
 const ROOT: &str = "root";
 /// The item for all users and groups of LDAP and OpenID Connect.
 const EXTERNAL: &str = "external-identities";
@@ -27,7 +27,7 @@ pub(super) struct Identities {
     pub(super) users: BTreeMap<String, Holder>,
     pub(super) groups: BTreeMap<String, Holder>,
     pub(super) keys: BTreeMap<String, Key>,
-    /// Skipped policies, for which the target may have a replacement.
+    /// Policies that are skipped, for which the target may have a replacement, or of which it has its own equal.
     replaced: BTreeSet<String>,
     directory: Directory,
 }
@@ -57,8 +57,16 @@ pub(super) struct Key {
 }
 
 impl Identities {
-    pub(super) fn root_keys(&self) -> impl Iterator<Item = &String> {
-        self.keys.iter().filter(|(_, key)| key.user == ROOT).map(|(id, _)| id)
+    /// The items that the claim must have before they are applied.
+    pub(super) fn items(&self) -> impl Iterator<Item = String> {
+        let keys = self.keys.keys().map(|id| format!("key:{id}"));
+        keys.chain(self.policies.keys().map(|name| format!("policy:{name}")))
+    }
+
+    /// The access keys of a user that have their own policy.
+    pub(super) fn limited_keys(&self, user: &str) -> Vec<&String> {
+        let limited = self.keys.iter().filter(|(_, key)| key.user == user && key.policy.is_some());
+        limited.map(|(id, _)| id).collect()
     }
 
     pub(super) fn is_enabled(&self, key: &Key) -> bool {
@@ -86,6 +94,6 @@ pub(super) fn translate(
     Some(translation.document)
 }
 
-fn is_migrated(policy: &Value) -> bool {
+pub(super) fn is_migrated(policy: &Value) -> bool {
     policy["Id"] == minio::TRANSLATED_ID
 }

@@ -3,10 +3,10 @@
 use super::{
     DESCRIPTION, Directory, EXTERNAL, Holder, Identities, Key, ROOT, is_migrated, translate,
 };
-use crate::migrate::Migration;
 use crate::migrate::minio::{Iam, Mapping, ServiceAccount};
 use crate::migrate::report::Report;
-use crate::migrate::target::{CLAIM_GROUP, Contents};
+use crate::migrate::target::Contents;
+use crate::migrate::{Migration, claim};
 use lakeport_client::s3::parse_time_ms;
 use lakeport_iam::{built_in_policy, minio};
 use lakeport_metadata::control::limits::{
@@ -25,6 +25,10 @@ struct Planner<'a> {
     iam: &'a Iam,
     report: &'a Report,
     target: &'a Contents,
+    /// The items of the target's claim.
+    brought: BTreeSet<String>,
+    /// The user of each access key in the target.
+    key_owners: BTreeMap<&'a str, &'a str>,
     /// The name in Lakeport of each policy.
     names: BTreeMap<&'a str, String>,
     planned: Identities,
@@ -43,6 +47,8 @@ impl Identities {
             iam,
             report,
             target,
+            brought: target.claim().map(|claim| claim.items).unwrap_or_default(),
+            key_owners: target.key_owners(),
             names: BTreeMap::new(),
             planned: Self { directory, ..Self::default() },
         };
@@ -78,7 +84,10 @@ impl Planner<'_> {
             }
             let item = format!("policy:{original}");
             let name = self.rename(&item, original, built_in_policy(original).is_some());
-            let there = self.target.policies.get(&name);
+            let is_brought = self.brought.contains(&format!("policy:{name}"));
+            let own = self.target.policies.get(&name).map(|policy| &policy.document);
+            let own =
+                own.filter(|own| !(is_migrated(own) && (is_brought || self.run.args.verify_only)));
             if self.names.values().any(|taken| *taken == name) {
                 self.report.block_always(
                     &item,
@@ -86,15 +95,15 @@ impl Planner<'_> {
                 );
             } else if self.report.skips(&item) {
                 self.planned.replaced.insert(name.clone());
-            } else if there.is_some_and(|policy| !is_migrated(&policy.document))
-                && !self.run.args.verify_only
-            {
-                self.report.block(
-                    &item,
-                    "Lakeport has its own policy of this name; skip the item to use that",
-                );
             } else if let Some(translated) = translate(self.report, &item, document, None) {
-                self.planned.policies.insert(name.clone(), translated);
+                if own.is_some_and(|own| own["Statement"] == translated["Statement"]) {
+                    self.planned.replaced.insert(name.clone());
+                } else if own.is_some() && !self.run.args.verify_only {
+                    let why = "Lakeport has another policy of this name; skip the item to use that";
+                    self.report.block(&item, why);
+                } else {
+                    self.planned.policies.insert(name.clone(), translated);
+                }
             }
             self.names.insert(original, name);
         }
@@ -153,7 +162,7 @@ impl Planner<'_> {
                 self.report.block(&item, "Lakeport reserves this name");
             }
             if self.is_foreign(self.target.users.get(name).map(|user| &user.description)) {
-                self.report.block(&item, "Lakeport has its own user of this name");
+                self.report.block(&item, "Lakeport has its own user of this name; remove that, or skip the item to keep it");
             }
             let holder = self.holder(&item, &user.status, self.iam.user_policies.get(name));
             self.planned.users.insert(name.clone(), holder);
@@ -168,13 +177,18 @@ impl Planner<'_> {
         let mut n_groups = BTreeMap::<&str, usize>::new();
         for (original, source) in &self.iam.groups {
             let item = format!("group:{original}");
-            let name = self.rename(
-                &item,
-                original,
-                [CLAIM_GROUP, ROOT, "anonymous"].contains(&original.as_str()),
-            );
+            let own = self.target.groups.get(original).filter(|own| own.description != DESCRIPTION);
+            let is_reserved = claim::is_group_name(original)
+                || [ROOT, "anonymous"].contains(&original.as_str())
+                || (own.is_some() && self.report.skips(&item));
+            let name = self.rename(&item, original, is_reserved);
             let there = self.target.groups.get(&name).map(|group| &group.description);
-            if self.planned.groups.contains_key(&name) || self.is_foreign(there) {
+            if name == *original && self.is_foreign(there) {
+                let why = format!(
+                    "Lakeport has its own group of this name; remove that, or skip the item to name MinIO's 'minio-{name}'"
+                );
+                self.report.block(&item, why);
+            } else if self.planned.groups.contains_key(&name) || self.is_foreign(there) {
                 self.report.block_always(
                     &item,
                     format!("another group has the name '{name}'; rename one of them"),
@@ -331,27 +345,16 @@ impl Planner<'_> {
             *n_keys.entry(&key.user).or_default() += 1;
         }
         self.check_counts(&n_keys, ACCESS_KEYS_PER_USER_MAX, "access keys");
-        for user in
-            self.target.users.values().filter(|user| self.is_foreign(Some(&user.description)))
-        {
-            for id in user.access_keys.iter().filter(|id| self.planned.keys.contains_key(*id)) {
-                self.report.block_always(
-                    &format!("key:{id}"),
-                    format!("Lakeport's own user '{}' has this key", user.name),
-                );
-            }
-        }
     }
 
     fn add_key(&mut self, item: &str, id: &str, mut key: Key) {
-        let is_ours =
-            || self.target.claim().is_some_and(|claim| claim.root_keys.iter().any(|key| key == id));
-        let is_taken =
-            self.target.root_keys.contains(id) && !self.run.args.verify_only && !is_ours();
+        let is_brought = self.run.args.verify_only || self.brought.contains(&format!("key:{id}"));
         if let Err(why) = check_access_key_id(id) {
             self.report.block(item, format!("not an access key ID in Lakeport: {why}"));
-        } else if is_taken || id == self.run.target.s3.store().alias().access_key {
+        } else if id == self.run.target.s3.store().alias().access_key {
             self.report.block(item, "this is an access key of Lakeport's root");
+        } else if let Some(user) = self.key_owners.get(id).filter(|_| !is_brought) {
+            self.report.block(item, format!("Lakeport has its own access key '{id}', of '{user}'"));
         }
         let of_user = self.planned.users.get(&key.user).map(|user| user.paths.clone());
         key.paths.extend(of_user.unwrap_or_default());

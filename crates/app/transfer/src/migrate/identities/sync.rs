@@ -18,16 +18,24 @@ struct Changes<'a> {
     policies: BTreeSet<&'a String>,
     users: BTreeSet<&'a String>,
     groups: BTreeSet<&'a String>,
-    stale_keys: Vec<String>,
+    stale_keys: Vec<&'a str>,
 }
 
 impl<'a> Changes<'a> {
     fn between(plan: &'a Identities, target: &'a Contents) -> Self {
+        let brought = target.claim().map_or_else(|| target.marked_items(), |claim| claim.items);
+        let of_users = target.users.values().map(|user| (&user.description, &user.policies));
+        let of_groups = target.groups.values().map(|group| (&group.description, &group.policies));
+        let own_holders = of_users.chain(of_groups).filter(|(text, _)| *text != DESCRIPTION);
+        let still_used: BTreeSet<_> = own_holders.flat_map(|(_, policies)| policies).collect();
         let policies = plan.policies.keys().chain(target.policies.keys());
         let policies =
             policies.filter(|name| match (plan.policies.get(*name), target.policies.get(*name)) {
                 (None, Some(found)) => {
-                    is_migrated(&found.document) && !plan.replaced.contains(*name)
+                    is_migrated(&found.document)
+                        && brought.contains(&format!("policy:{name}"))
+                        && !plan.replaced.contains(*name)
+                        && !still_used.contains(name)
                 }
                 (wanted, found) => wanted != found.map(|policy| &policy.document),
             });
@@ -40,20 +48,29 @@ impl<'a> Changes<'a> {
         let groups =
             groups.filter(|name| match (plan.groups.get(*name), target.groups.get(*name)) {
                 (Some(wanted), Some(found)) => {
-                    !wanted.equals(found.enabled, &found.policies, &found.members)
+                    let members = migrated_members(plan, target, found);
+                    !wanted.equals(found.enabled, &found.policies, &members)
                 }
                 (_, found) => found.is_none_or(|group| group.description == DESCRIPTION),
             });
-        let migrated = target.users.values().filter(|user| user.description == DESCRIPTION);
-        let keys = migrated.flat_map(|user| user.access_keys.clone());
-        let keys = keys.chain(target.claim().into_iter().flat_map(|claim| claim.root_keys));
+        let keys = target.key_owners().into_keys();
+        let keys = keys.filter(|id| brought.contains(&format!("key:{id}")));
         Self {
             policies: policies.collect(),
             users: users.collect(),
             groups: groups.collect(),
-            stale_keys: keys.filter(|id| !plan.keys.contains_key(id)).collect(),
+            stale_keys: keys.filter(|id| !plan.keys.contains_key(*id)).collect(),
         }
     }
+}
+
+/// The members of a group without the target's own users, whom an administrator has added.
+fn migrated_members(plan: &Identities, target: &Contents, group: &api::UserGroup) -> Vec<String> {
+    let is_migrated = |name: &&String| {
+        plan.users.contains_key(*name)
+            || target.users.get(*name).is_some_and(|user| user.description == DESCRIPTION)
+    };
+    group.members.iter().filter(is_migrated).cloned().collect()
 }
 
 impl Holder {
@@ -64,16 +81,19 @@ impl Holder {
     }
 }
 
-/// Keys come last, so that an interrupted run leaves no new user with an Allow and without a group's Deny.
+/// Keys come last, so that an interrupted run leaves no new user with an Allow and without a group's Deny. Returns
+/// the items of the claim that it has removed.
 pub(in crate::migrate) async fn apply(
     run: &Migration,
     plan: &Identities,
-) -> Result<(), ClientError> {
+) -> Result<BTreeSet<String>, ClientError> {
     let api = &run.target.api;
     let target = run.target.contents().await?;
     let changes = Changes::between(plan, &target);
-    for id in &changes.stale_keys {
+    let mut removed = BTreeSet::new();
+    for &id in &changes.stale_keys {
         optional(api.call(&api::DELETE_ACCESS_KEY, [id], &()).await)?;
+        removed.insert(format!("key:{id}"));
     }
     for (name, document) in plan.policies.iter().filter(|(name, _)| changes.policies.contains(name))
     {
@@ -88,13 +108,19 @@ pub(in crate::migrate) async fn apply(
         api.call(&api::PUT_USER, [name], &spec).await?;
     }
     for name in changes.groups {
-        put_group(run, name, plan.groups.get(name), target.groups.get(name)).await?;
+        let wanted = plan.groups.get(name);
+        let members = target.groups.get(name).map(|found| match wanted {
+            Some(_) => migrated_members(plan, &target, found),
+            None => found.members.clone(),
+        });
+        put_group(run, name, wanted, members.into_iter().flatten().collect()).await?;
     }
     for name in changes.users.into_iter().filter(|name| !plan.users.contains_key(*name)) {
         api.call(&api::DELETE_USER, [name], &()).await?;
     }
     for name in changes.policies.into_iter().filter(|name| !plan.policies.contains_key(*name)) {
         api.call(&api::DELETE_POLICY, [name], &()).await?;
+        removed.insert(format!("policy:{name}"));
     }
     if let Some(spec) = &plan.directory.missing {
         api.call(&api::PUT_LDAP, [], spec).await?;
@@ -115,20 +141,20 @@ pub(in crate::migrate) async fn apply(
             put_key(run, id, key).await?;
         }
     }
-    Ok(())
+    Ok(removed)
 }
 
+/// `members` are those of its present members that may be removed.
 async fn put_group(
     run: &Migration,
     name: &str,
     wanted: Option<&Holder>,
-    found: Option<&api::UserGroup>,
+    members: BTreeSet<String>,
 ) -> Result<(), ClientError> {
     // The server removes a directory group that has no policies.
     let is_local = ldap_dn(name).is_none();
     let empty = Holder { enabled: !is_local, ..Holder::default() };
     let group = wanted.unwrap_or(&empty);
-    let members: BTreeSet<String> = found.iter().flat_map(|group| group.members.clone()).collect();
     let change = api::UserGroupChange {
         expected_members: None,
         policies: Some(group.policies.iter().cloned().collect()),
@@ -189,7 +215,8 @@ pub(in crate::migrate) async fn compare(
     if run.args.verify_only && plan.directory.missing.is_some() {
         run.report.difference("ldap", "only MinIO has an LDAP configuration");
     }
-    let mut keys: BTreeSet<&String> = changes.stale_keys.iter().collect();
+    let stale_keys: Vec<String> = changes.stale_keys.into_iter().map(Into::into).collect();
+    let mut keys: BTreeSet<&String> = stale_keys.iter().collect();
     for (id, key) in &plan.keys {
         keys.extend((!has_key(run, id, key).await?).then_some(id));
     }

@@ -21,7 +21,7 @@ pub(super) const BYPASS: &str = "x-amz-bypass-governance-retention";
 pub(super) struct Attributes {
     headers: BTreeMap<String, String>,
     /// The algorithm, and the name of the KMS key.
-    pub(super) encryption: Option<(String, Option<String>)>,
+    encryption: Option<(String, Option<String>)>,
     tags: BTreeMap<String, String>,
     /// The mode and the end of one that is in force. One that has ended can't be set.
     retention: Option<(String, String)>,
@@ -78,6 +78,10 @@ impl Attributes {
             retention: get(MODE).map(|mode| mode.to_uppercase()).zip(until),
             has_legal_hold: get(LEGAL_HOLD).is_some_and(|hold| hold.eq_ignore_ascii_case("ON")),
         }
+    }
+
+    pub(super) fn is_locked(&self) -> bool {
+        self.retention.is_some() || self.has_legal_hold
     }
 
     /// Adds them to a request that creates an object.

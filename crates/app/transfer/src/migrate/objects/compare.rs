@@ -14,7 +14,6 @@ use futures::TryStreamExt;
 use futures::future::try_join;
 use lakeport_client::ClientError;
 use lakeport_client::s3::S3;
-use lakeport_client::store::chain;
 use reqwest::Method;
 
 pub(in crate::migrate) async fn compare(run: &Migration, plan: &Plan) -> Result<(), ClientError> {
@@ -50,8 +49,8 @@ pub(in crate::migrate) async fn compare(run: &Migration, plan: &Plan) -> Result<
         let all = listing.histories(run).try_for_each_concurrent(run.parallel(), compare);
         run.in_bucket(&listing.bucket, "comparing", all).await?;
     }
-    let left =
-        plan.removed.iter().map(|listing| &listing.bucket).filter(|name| of_target.contains(*name));
+    let removed = plan.removed.iter().filter(|one| one.pilot.is_none() || run.args.verify_only);
+    let left = removed.map(|listing| &listing.bucket).filter(|name| of_target.contains(*name));
     for item in of_source.iter().chain(left).map(|name| format!("bucket:{name}")) {
         if !report.skips(&item) && !run.failed_buckets.borrow().contains(&item) {
             report.difference(&item, "only one store has it");
@@ -76,11 +75,12 @@ async fn compare_key(
     {
         let object = Object { path, version };
         let read = |s3| State::read(s3, object, run.args.compare_content);
-        let (wanted, mut found) = try_join(read(&run.source.s3), read(&run.target.s3)).await?;
+        let (wanted, mut found) =
+            Box::pin(try_join(read(&run.source.s3), read(&run.target.s3))).await?;
         if !run.args.verify_only && wanted.difference(&found).is_some() {
             if wanted.fixed_difference(&found).is_some() {
                 let newer = &history.source[at..];
-                Box::pin(copier.replace(path, &Vec::from_iter(newer), newer)).await?;
+                Box::pin(copier.replace(path, &Vec::from_iter(newer), newer, false)).await?;
             } else {
                 for (name, document) in wanted.attributes.updates(&found.attributes) {
                     attributes::update(&run.target.s3, object, name, document).await?;
@@ -104,22 +104,16 @@ struct State {
 
 impl State {
     async fn read(s3: &S3, object: Object<'_>, with_content: bool) -> Result<Self, ClientError> {
-        let method = if with_content { Method::GET } else { Method::HEAD };
-        let mut response = s3.send(&object.read(method)?).await?;
-        let broken = |error| {
-            ClientError::job_failed(
-                format!("reading from {}", s3.store().alias().url),
-                chain(&error),
-            )
-        };
-        let mut hasher = Box::new(blake3::Hasher::new());
-        while let Some(chunk) = response.chunk().await.map_err(broken)? {
-            hasher.update(&chunk);
+        if !with_content {
+            return Ok(Self { attributes: Attributes::read(s3, object).await?, content: None });
         }
-        Ok(Self {
-            attributes: Attributes::of(s3, object, response.headers()).await?,
-            content: with_content.then(|| hasher.finalize()),
-        })
+        let mut download = s3.download(&object.read(Method::GET)?, None).await?;
+        let mut hasher = Box::new(blake3::Hasher::new());
+        while let Some(piece) = download.body.try_next().await? {
+            hasher.update(&piece);
+        }
+        let attributes = Attributes::of(s3, object, &download.headers).await?;
+        Ok(Self { attributes, content: Some(hasher.finalize()) })
     }
 
     fn fixed_difference(&self, copy: &Self) -> Option<String> {

@@ -4,20 +4,43 @@ use super::attributes::{self, Attributes, BYPASS};
 use super::inventory::check_imported;
 use super::listing::{History, Listing};
 use super::{Object, is_outdated, settle};
+use crate::engine::{Destination, Head};
 use crate::migrate::plan::Plan;
 use crate::migrate::{Migration, status_of};
 use futures::{StreamExt, TryStreamExt, stream};
-use lakeport_checksum::s3::{Algorithm, Md5Digest};
+use lakeport_checksum::s3::Algorithm;
 use lakeport_client::ClientError;
 use lakeport_client::progress::Progress;
-use lakeport_client::s3::{Multipart, PART_BYTES, Request, Transfer, Version};
+use lakeport_client::s3::{Request, Version};
 use lakeport_s3_format::import;
 use reqwest::Method;
 use reqwest::header::HeaderMap;
+use std::collections::BTreeSet;
+
+/// The files of Iceberg tables are copied in a writer's order: a share takes a file that arrived after the manifest that
+/// lists it for an overwritten one.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Stage {
+    Data,
+    Manifests,
+    ManifestLists,
+}
+
+impl Stage {
+    fn of(key: &str) -> Self {
+        let (folder, name) = key.rsplit_once('/').unwrap_or(("", key));
+        if !name.ends_with(".avro") || folder.rsplit('/').next() != Some("metadata") {
+            Self::Data
+        } else if name.starts_with("snap-") {
+            Self::ManifestLists
+        } else {
+            Self::Manifests
+        }
+    }
+}
 
 pub(super) struct Copier<'a> {
     run: &'a Migration,
-    transfer: Transfer,
     progress: Option<Progress>,
 }
 
@@ -38,8 +61,7 @@ async fn copy_bucket(
     changed: Option<&[History]>,
 ) -> Result<(), ClientError> {
     let run = copier.run;
-    copier
-        .transfer
+    run.transfer
         .abort_uploads(&listing.bucket, "", |_, uploader| uploader == import::OWNER)
         .await?;
     let follow = |history: History| async move {
@@ -49,15 +71,26 @@ async fn copy_bucket(
         }
         let path = listing.path(&history.key);
         let (stale, missing) = history.changes();
-        let result = Box::pin(copier.replace(&path, &stale, missing)).await;
+        let is_new = history.target.is_empty();
+        let result = Box::pin(copier.replace(&path, &stale, missing, is_new)).await;
         settle(run, &path, "copying", result).await
     };
-    let histories = match changed {
-        Some(changed) => stream::iter(changed.iter().cloned().map(Ok)).boxed_local(),
-        None => listing.histories(run),
-    };
-    histories.try_for_each_concurrent(run.parallel(), follow).await?;
-    if !listing.is_in_source {
+    let mut stages = BTreeSet::from([Stage::Data]);
+    while let Some(stage) = stages.pop_first() {
+        let histories = match changed {
+            Some(changed) => stream::iter(changed.iter().cloned().map(Ok)).boxed_local(),
+            None => listing.histories(run),
+        };
+        let due = histories.try_filter(|history| {
+            let of_key = Stage::of(&history.key);
+            if of_key > stage {
+                stages.insert(of_key);
+            }
+            std::future::ready(of_key == stage)
+        });
+        due.try_for_each_concurrent(run.parallel(), &follow).await?;
+    }
+    if !listing.is_in_source && listing.pilot.is_none() {
         run.target.s3.delete_bucket(&listing.bucket).await?;
     }
     Ok(())
@@ -65,36 +98,28 @@ async fn copy_bucket(
 
 impl<'a> Copier<'a> {
     pub(super) fn new(run: &'a Migration, progress: Option<Progress>) -> Self {
-        Self {
-            run,
-            transfer: Transfer::new(run.source.s3.clone(), run.target.s3.clone()),
-            progress,
-        }
+        Self { run, progress }
     }
 
+    /// If the key `is_new` in the target, an object that a client or a mirror has written there meanwhile stops the copy.
     pub(super) async fn replace(
         &self,
         path: &str,
         stale: &[&Version],
         missing: &[Version],
+        is_new: bool,
     ) -> Result<(), ClientError> {
         let totals = &self.run.report.totals;
         for version in stale {
             self.remove(Object { path, version }).await?;
             totals.borrow_mut().removed_versions += 1;
         }
-        for version in missing {
+        for (at, version) in missing.iter().enumerate() {
             let object = Object { path, version };
-            let copied = match version.size {
-                _ if version.is_marker => self
-                    .run
-                    .target
-                    .s3
-                    .send(&import_request(Method::DELETE, object)?)
-                    .await
-                    .map(drop),
-                0..=PART_BYTES => self.copy_whole(object).await,
-                _ => self.copy_in_parts(object).await,
+            let copied = if version.is_marker {
+                self.run.target.s3.send(&import_request(Method::DELETE, object)?).await.map(drop)
+            } else {
+                Box::pin(self.copy(object, is_new && at == 0)).await
             };
             // The comparison reports what remains to do.
             if copied.as_ref().is_err_and(is_outdated) {
@@ -120,35 +145,24 @@ impl<'a> Copier<'a> {
         }
     }
 
-    async fn copy_whole(&self, object: Object<'_>) -> Result<(), ClientError> {
-        let size = object.version.size;
-        let get = object.read(Method::GET)?.header("x-amz-checksum-mode", "ENABLED")?;
-        let (headers, body, _memory) = self.transfer.download(&get, size).await?;
-        let attributes = Attributes::of(&self.run.source.s3, object, &headers).await?;
-        let mut put = attributes.add_to(import_request(Method::PUT, object)?)?;
-        // The target verifies these against the bytes. The ETag of an encrypted object need not be its MD5.
-        if let (None, Ok(md5)) =
-            (&attributes.encryption, Md5Digest::parse_hex(&object.version.etag))
-            && !object.is_folder()
-        {
-            put = put.header("content-md5", &md5.to_base64())?;
-        }
-        if let Some((name, value)) = full_checksum(&headers) {
-            put = put.header(name, value)?;
-        }
-        self.run.target.s3.send(&put.body(body)).await?;
-        self.count(size);
-        Ok(())
-    }
-
-    async fn copy_in_parts(&self, object: Object<'_>) -> Result<(), ClientError> {
-        let attributes = Attributes::read(&self.run.source.s3, object).await?;
-        let complete = import_request(Method::POST, object)?;
+    async fn copy(&self, object: Object<'_>, must_be_new: bool) -> Result<(), ClientError> {
+        let describe = async |head: &Head| {
+            let attributes = Attributes::of(&self.run.source.s3, object, &head.headers).await?;
+            let mut complete = import_request(Method::POST, object)?;
+            let mut create = attributes.add_to(complete.clone())?;
+            if let Some((name, value)) =
+                full_checksum(&head.headers).filter(|_| !head.is_in_parts())
+            {
+                create = create.header(name, value)?;
+            }
+            if must_be_new {
+                complete = complete.header("if-none-match", "*")?;
+            }
+            Ok(Destination { create, complete })
+        };
         let get = object.read(Method::GET)?;
-        let create = attributes.add_to(complete.clone())?;
-        let parts =
-            Multipart { get, size: object.version.size, path: object.path, create, complete };
-        self.transfer.in_parts(parts, &|bytes| self.count(bytes)).await
+        let count = |bytes| self.count(bytes);
+        self.run.transfer.copy(&get, Some(object.version.size), describe, &count).await
     }
 
     fn count(&self, bytes: u64) {

@@ -1,17 +1,22 @@
 //! What the plan finds out about the objects of a bucket.
 
+use super::attributes::Attributes;
 use super::hidden::Search;
 use super::listing::{History, Listing};
 use crate::migrate::Migration;
+use crate::migrate::mirrors::SourceFiles;
+use crate::migrate::pilot::{Owner, delta_folder, iceberg_folder, is_copy, is_record};
+use crate::migrate::settings::Reach;
 use futures::TryStreamExt;
 use lakeport_client::ClientError;
 use lakeport_client::s3::Version;
-use lakeport_s3_format::import;
 use serde::Serialize;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The plan remembers so many versions of changed keys. A bucket with more is listed again for the copy.
 const REMEMBERED_MAX: usize = 200_000;
+/// The plan names so many objects and tables of a bucket that both stores have with other contents.
+const CONFLICTS_MAX: usize = 100;
 
 #[derive(Default, Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -33,12 +38,27 @@ pub(in crate::migrate) struct Inventory {
     /// Whether the listings show that both stores have the same.
     #[serde(skip)]
     pub(super) is_settled: bool,
+    /// The folders of the Delta tables among the objects.
+    #[serde(skip)]
+    pub(in crate::migrate) delta_tables: BTreeSet<String>,
+    /// The same for Iceberg tables.
+    #[serde(skip)]
+    pub(in crate::migrate) iceberg_tables: BTreeSet<String>,
+    /// What MinIO has in the folders of mirrored tables.
+    #[serde(skip)]
+    mirrored: BTreeMap<String, SourceFiles>,
+    /// For each of those folders, a file of the target that a setting would reach, and that setting.
+    #[serde(skip)]
+    reached: BTreeMap<String, (String, &'static str)>,
+    #[serde(skip)]
+    conflicts: BTreeSet<String>,
 }
 
 impl Inventory {
     pub(in crate::migrate) async fn take(
         run: &Migration,
         listing: &Listing,
+        reach: &Reach,
     ) -> Result<Self, ClientError> {
         let mut inventory = Self {
             changed: Some(Vec::new()),
@@ -51,12 +71,98 @@ impl Inventory {
         while let Some(history) = histories.try_next().await? {
             hidden.add(&history.key, &history.source).await;
             if let Some(history) = listing.unless_skipped(run, history) {
-                inventory.add(run, listing, history)?;
+                match listing.owner(&history) {
+                    Owner::Migration => inventory.add(run, listing, history)?,
+                    Owner::Mirror(folder) => {
+                        inventory.add_mirrored(run, listing, reach, folder, &history);
+                    }
+                    Owner::Target { is_in_table } => {
+                        let is_own = history.source.is_empty() && !is_record(&history.key);
+                        if let Some(setting) =
+                            reach.of(&history.key, is_in_table).filter(|_| is_own)
+                        {
+                            block_reached(run, listing, &history.key, setting);
+                        }
+                    }
+                    Owner::Both(item) => inventory.add_conflict(run, listing, item, &history),
+                }
             }
             run.report.progress(&doing, inventory.versions, None);
         }
         hidden.end_batch(None).await;
+        // In MinIO, the settings reach only the mirrored tables that it has in the same place.
+        for (folder, (key, setting)) in &inventory.reached {
+            if inventory.in_mirror(folder).n_all == 0 {
+                block_reached(run, listing, key, setting);
+            }
+        }
         Ok(inventory)
+    }
+
+    pub(in crate::migrate) fn in_mirror(&self, folder: &str) -> SourceFiles {
+        self.mirrored.get(folder).cloned().unwrap_or_default()
+    }
+
+    fn add_mirrored(
+        &mut self,
+        run: &Migration,
+        listing: &Listing,
+        reach: &Reach,
+        folder: &str,
+        history: &History,
+    ) {
+        let key = &history.key;
+        if !self.reached.contains_key(folder)
+            && let Some(setting) = reach.of(key, true)
+        {
+            self.reached.insert(folder.to_owned(), (key.clone(), setting));
+        }
+        let is_locked = |version: &Version| Attributes::listed(&run.source.s3, version).is_locked();
+        if history.source.iter().any(is_locked) {
+            let why = format!(
+                "files of mirrored tables, such as '{key}', have a retention or legal hold in MinIO, and a mirror copies neither; lock the copies yourself, and skip the item"
+            );
+            block(run, &format!("mirror-locks:{}", listing.bucket), &why);
+        }
+        let exists = |versions: &[Version]| versions.last().is_some_and(|last| !last.is_marker);
+        if exists(&history.source) && !key.ends_with('/') {
+            let files = self.mirrored.entry(folder.to_owned()).or_default();
+            files.n_all += 1;
+            files.n_not_mirrored += u64::from(!exists(&history.target));
+            if let Some(nested) = delta_folder(key).filter(|table| table.len() > folder.len()) {
+                files.nested = Some(nested.to_owned());
+            }
+        }
+    }
+
+    fn add_conflict(
+        &mut self,
+        run: &Migration,
+        listing: &Listing,
+        item: String,
+        history: &History,
+    ) {
+        if run.report.skips(&item) {
+            return;
+        }
+        self.is_settled = false;
+        if self.conflicts.len() == CONFLICTS_MAX && !self.conflicts.contains(&item) {
+            let why =
+                format!("more than {CONFLICTS_MAX} of its names have other contents in Lakeport");
+            block(run, &format!("bucket:{}", listing.bucket), &why);
+            return;
+        }
+        let why = if item.starts_with("table:") {
+            format!(
+                "Lakeport has its own table in this folder, without MinIO's '{}'; remove it, or skip the item to leave the folder as it is",
+                history.key
+            )
+        } else {
+            "Lakeport has its own versions of this key; delete them, or skip the item to keep them"
+                .to_owned()
+        };
+        block(run, &item, &why);
+        self.conflicts.insert(item);
     }
 
     fn add(
@@ -74,6 +180,10 @@ impl Inventory {
                 history.key
             );
             run.report.block(&format!("sse-c:{}", listing.bucket), why);
+        }
+        if history.source.last().is_some_and(|last| !last.is_marker) {
+            self.delta_tables.extend(delta_folder(&history.key).map(Into::into));
+            self.iceberg_tables.extend(iceberg_folder(&history.key).map(Into::into));
         }
         let size = |versions: &[Version]| versions.iter().map(|version| version.size).sum::<u64>();
         let (stale, missing) = history.changes();
@@ -122,9 +232,23 @@ impl Inventory {
     }
 }
 
+/// Blocks a run that would write. A comparison only takes note that the item exists, as `--skip` needs.
+fn block(run: &Migration, item: &str, why: &str) {
+    if !run.report.skips(item) && !run.args.verify_only {
+        run.report.block_always(item, why);
+    }
+}
+
+fn block_reached(run: &Migration, listing: &Listing, key: &str, setting: &str) {
+    let why = format!(
+        "MinIO's {setting} would also apply to objects that only Lakeport has, such as '{key}'; move them, or skip the item to accept that"
+    );
+    block(run, &format!("own-objects:{}", listing.bucket), &why);
+}
+
 /// Following MinIO would destroy what a client wrote to the target.
 pub(super) fn check_imported(listing: &Listing, history: &History) -> Result<(), ClientError> {
-    let Some(version) = history.target.iter().find(|v| v.owner != import::OWNER) else {
+    let Some(version) = history.target.iter().find(|version| !is_copy(version)) else {
         return Ok(());
     };
     let path = listing.path(&history.key);
@@ -137,20 +261,4 @@ pub(super) fn check_imported(listing: &Listing, history: &History) -> Result<(),
         listing.bucket
     );
     Err(ClientError::refused(409, "TargetInUse", &message).with_remedy(&remedy))
-}
-
-/// Whether the target's bucket has versions, and only those of a migration.
-pub(in crate::migrate) async fn is_all_imported(
-    run: &Migration,
-    listing: &Listing,
-) -> Result<bool, ClientError> {
-    let mut histories = listing.histories(run);
-    let mut has_versions = false;
-    while let Some(history) = histories.try_next().await? {
-        if check_imported(listing, &history).is_err() {
-            return Ok(false);
-        }
-        has_versions = true;
-    }
-    Ok(has_versions)
 }

@@ -2,6 +2,7 @@
 
 use super::attributes::{Attributes, is_reserved};
 use crate::migrate::Migration;
+use crate::migrate::pilot::{Owner, Pilot};
 use futures::stream::{self, LocalBoxStream};
 use futures::{StreamExt, TryStreamExt};
 use lakeport_client::ClientError;
@@ -16,35 +17,46 @@ pub(in crate::migrate) struct Listing {
     pub(in crate::migrate) is_in_source: bool,
     /// When the plan was made.
     pub(in crate::migrate) is_in_target: bool,
+    /// What else the target has in it. Without one, every version there must be a copy.
+    pub(in crate::migrate) pilot: Option<Pilot>,
 }
 
 /// The versions of one key in both stores, oldest first.
 #[derive(Clone, Default)]
-pub(super) struct History {
-    pub(super) key: String,
-    pub(super) source: Vec<Version>,
-    pub(super) target: Vec<Version>,
+pub(in crate::migrate) struct History {
+    pub(in crate::migrate) key: String,
+    pub(in crate::migrate) source: Vec<Version>,
+    pub(in crate::migrate) target: Vec<Version>,
 }
 
 type Histories<'a> = LocalBoxStream<'a, Result<History, ClientError>>;
 
 impl Listing {
     pub(in crate::migrate) fn new(bucket: &str, is_in_source: bool, is_in_target: bool) -> Self {
-        Self { bucket: bucket.to_owned(), is_in_source, is_in_target }
+        Self { bucket: bucket.to_owned(), is_in_source, is_in_target, pilot: None }
     }
 
     pub(super) fn path(&self, key: &str) -> String {
         format!("{}/{key}", self.bucket)
     }
 
-    /// Every key, without what is skipped.
+    pub(super) fn owner(&self, history: &History) -> Owner<'_> {
+        self.pilot.as_ref().map_or(Owner::Migration, |pilot| pilot.owner(&self.bucket, history))
+    }
+
+    /// Every key, without what is skipped or belongs to the pilot.
     pub(super) fn histories<'a>(&'a self, run: &'a Migration) -> Histories<'a> {
         let skips_sse_c = run.report.skips(&format!("sse-c:{}", self.bucket));
         let all = self.join(run, true).try_filter_map(move |mut history| {
+            let is_migrated = match self.owner(&history) {
+                Owner::Migration => true,
+                Owner::Both(item) => !run.report.skips(&item),
+                Owner::Mirror(_) | Owner::Target { .. } => false,
+            };
             if skips_sse_c {
                 history.skip_sse_c();
             }
-            std::future::ready(Ok(self.unless_skipped(run, history)))
+            std::future::ready(Ok(self.unless_skipped(run, history).filter(|_| is_migrated)))
         });
         all.boxed_local()
     }

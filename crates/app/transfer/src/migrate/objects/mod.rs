@@ -10,8 +10,8 @@ mod listing;
 
 pub(super) use compare::compare;
 pub(super) use copy::copy;
-pub(super) use inventory::{Inventory, is_all_imported};
-pub(super) use listing::Listing;
+pub(super) use inventory::Inventory;
+pub(super) use listing::{History, Listing};
 
 use super::{Migration, status_of};
 use lakeport_client::ClientError;

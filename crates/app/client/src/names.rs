@@ -4,54 +4,51 @@
 //! further parts, or are joined by dots as engines write them.
 
 use crate::ClientError;
-use crate::target::check_word;
+use crate::words::check_word;
 use serde_json::{Value, json};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Namespace {
-    pub(crate) alias: String,
-    pub(crate) warehouse: String,
+pub struct Namespace {
+    pub alias: String,
+    pub warehouse: String,
     /// Its levels, the outermost first.
-    pub(crate) levels: Vec<String>,
+    pub levels: Vec<String>,
 }
 
 /// A table or view.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Entry {
-    pub(crate) namespace: Namespace,
-    pub(crate) name: String,
+pub struct Entry {
+    pub namespace: Namespace,
+    pub name: String,
 }
 
 impl Namespace {
     /// As people write it.
-    pub(crate) fn rendered(&self) -> String {
+    pub fn rendered(&self) -> String {
         self.levels.join(".")
     }
 }
 
 impl Entry {
     /// As people write it.
-    pub(crate) fn rendered(&self) -> String {
+    pub fn rendered(&self) -> String {
         format!("{}.{}", self.namespace.rendered(), self.name)
     }
 
     /// The path that commands take.
-    pub(crate) fn path(&self) -> String {
+    pub fn path(&self) -> String {
         let Namespace { alias, warehouse, .. } = &self.namespace;
         format!("{alias}/{warehouse}/{}/{}", self.namespace.rendered(), self.name)
     }
 
     /// As the catalog wants it in requests.
-    pub(crate) fn identifier(&self) -> Value {
+    pub fn identifier(&self) -> Value {
         json!({ "namespace": self.namespace.levels, "name": self.name })
     }
 }
 
 /// `form` is what the command wants, for the error.
-pub(crate) fn parse_warehouse(
-    words: &[String],
-    form: &str,
-) -> Result<(String, String), ClientError> {
+pub fn parse_warehouse(words: &[String], form: &str) -> Result<(String, String), ClientError> {
     let namespace = parse(words, form)?;
     if namespace.levels.is_empty() {
         return Ok((namespace.alias, namespace.warehouse));
@@ -60,7 +57,7 @@ pub(crate) fn parse_warehouse(
     Err(ClientError::wrong_form(what, form))
 }
 
-pub(crate) fn parse_namespace(words: &[String], form: &str) -> Result<Namespace, ClientError> {
+pub fn parse_namespace(words: &[String], form: &str) -> Result<Namespace, ClientError> {
     let namespace = parse(words, form)?;
     if !namespace.levels.is_empty() {
         return Ok(namespace);
@@ -69,7 +66,7 @@ pub(crate) fn parse_namespace(words: &[String], form: &str) -> Result<Namespace,
 }
 
 /// Reads a warehouse, and a namespace if there is one.
-pub(crate) fn parse(words: &[String], form: &str) -> Result<Namespace, ClientError> {
+pub fn parse(words: &[String], form: &str) -> Result<Namespace, ClientError> {
     let parts = parts(words);
     let [alias, warehouse, levels @ ..] = &parts[..] else {
         return Err(ClientError::wrong_form("missing warehouse", form));
@@ -83,8 +80,8 @@ pub(crate) fn parse(words: &[String], form: &str) -> Result<Namespace, ClientErr
     })
 }
 
-pub(crate) fn parse_entry(words: &[String], form: &str) -> Result<Entry, ClientError> {
-    if let Some(url) = words.first().filter(|word| word.starts_with(crate::table_path::SCHEME)) {
+pub fn parse_entry(words: &[String], form: &str) -> Result<Entry, ClientError> {
+    if let Some(url) = words.first().filter(|word| word.starts_with("s3://")) {
         return Err(ClientError::wrong_form(
             format!("'{url}' is a location, and this command needs a name in the catalog"),
             form,
@@ -104,7 +101,7 @@ pub(crate) fn parse_entry(words: &[String], form: &str) -> Result<Entry, ClientE
 }
 
 /// Reads the levels of a namespace, each of which may hold some, joined by dots.
-pub(crate) fn parse_levels(parts: &[&str]) -> Result<Vec<String>, ClientError> {
+pub fn parse_levels(parts: &[&str]) -> Result<Vec<String>, ClientError> {
     let levels = parts.iter().flat_map(|part| part.split('.'));
     levels
         .map(|level| {
