@@ -4,8 +4,8 @@
     bench.py [PART...] --binary LAKEPORT --tools FOLDER [--quick] [--label WORD]
 
 Parts: erasure, s3, minio, encryption, tpch, one-drive, metadata, million, sharing, selective, filtered, wan, paging, fairness, audit,
-cluster, saturation, ranges, replication, transport, catalog, full-node, targets, patterns, older, commits, disks, isolation, breadth;
-all of them when none is named. See docs/reference/performance.md for what each measures, how long it takes and how to read it.
+cluster, saturation, ranges, replication, transport, catalog, full-node, targets, patterns, older, commits, disks, isolation, breadth,
+transfer; all of them when none is named. See docs/reference/performance.md for what each measures, how long it takes and how to read it.
 --quick takes a few minutes for all, with less of everything: good for trying, not for numbers to keep.
 """
 
@@ -20,7 +20,7 @@ from runner.context import Context
 
 PARTS = ["erasure", "s3", "minio", "encryption", "tpch", "one-drive", "metadata", "million", "sharing", "selective", "paging",
          "filtered", "wan", "fairness", "audit", "cluster", "saturation", "ranges", "replication", "transport", "catalog", "full-node",
-         "targets", "patterns", "older", "commits", "disks", "isolation", "breadth"]
+         "targets", "patterns", "older", "commits", "disks", "isolation", "breadth", "transfer"]
 
 
 def main():
@@ -43,8 +43,9 @@ def main():
                         "of `disks`: small-put, poll, copies, simultaneous, large-get, large-put, no-flash; "
                         "of `isolation`: files, damage, neighbours, filter-cpu; "
                         "of `breadth`: balancer, published, iceberg-load, stored-metadata, upserts, restricted, import, history, hints, "
-                        "files, vectors, manifests, wide, catalog, recipients")
-    parser.add_argument("--scale", type=int, default=1, help="multiplies the sizes of the part `breadth` (default: %(default)s)")
+                        "files, vectors, manifests, wide, catalog, recipients; "
+                        "of `transfer`: delta, both-distant, iceberg, large, cp, cp-within")
+    parser.add_argument("--scale", type=int, default=1, help="multiplies the sizes of the parts `breadth` and `transfer` (default: %(default)s)")
     parser.add_argument("--seed", type=int, default=1, help="first seed of the section `damage` (default: %(default)s)")
     parser.add_argument("--old-binary", type=Path, help="an older lakeport, for the parts `older`, `commits`, `selective` and `isolation` to compare with")
     parser.add_argument("--default-geometry", action="store_true", help="keep 8+4 on four nodes, instead of MinIO's 12+4")

@@ -33,6 +33,11 @@ bench-breadth: build venv balancers ## CPU time of sharing requests, the balance
 	@AWS_EC2_METADATA_DISABLED=true unshare --net sh -c 'ip link set lo up && exec "$$@"' - \
 	  "$(VENV)/bin/python" benches/bench.py breadth --binary "$(BIN)" --tools "$(CARGO_TARGET_DIR)/release" $(BENCH)
 
+bench-transfer: build venv clients ## `table mirror` and `cp` from a MinIO that is 40 ms away, beside rclone; fails if a target is missed (as root; 4 minutes)
+	@deploy/setup.sh iproute2 rclone
+	@PATH="$$PATH:$(CLIENTS)/bin" AWS_EC2_METADATA_DISABLED=true \
+	  "$(VENV)/bin/python" benches/bench.py transfer --binary "$(BIN)" --tools "$(CARGO_TARGET_DIR)/release" $(BENCH)
+
 bench-tools: build venv
 	$(call say,building the load generator and the micro-benchmarks)
 	@cargo build --release --locked --manifest-path benches/Cargo.toml

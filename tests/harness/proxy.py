@@ -20,6 +20,8 @@ class Response:
     status: int
     # The head and the body, as the client gets them.
     wire: bytes
+    # Whether the proxy closes the connection after it.
+    is_last: bool = False
 
     @staticmethod
     def error(status: int) -> "Response":
@@ -35,9 +37,9 @@ class Request:
     # The head and the body, as the client sent them.
     wire: bytes
 
-    def send(self, port: int) -> Response:
-        """Delivers the request to a loopback port, and reads the whole response."""
-        with socket.create_connection(("127.0.0.1", port), TARGET_TIMEOUT_S) as target:
+    def send(self, port: int, host: str = "127.0.0.1") -> Response:
+        """Delivers the request to a test's server, and reads the whole response."""
+        with socket.create_connection((host, port), TARGET_TIMEOUT_S) as target:
             target.sendall(self.wire)
             with http.client.HTTPResponse(target, method=self.method) as response:
                 response.begin()
@@ -135,4 +137,4 @@ class Handler(socketserver.BaseRequestHandler):
             if (response := self.server.respond(Request(method, path, head + body))) is None:
                 return
             client.sendall(response.wire)
-            head = read_head(stream)
+            head = b"" if response.is_last else read_head(stream)
