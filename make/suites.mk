@@ -117,6 +117,10 @@ test-reference: build venv balancers clients $(if $(SPARK4_JARS),spark4) ## The 
 test-month: build venv balancers clients ## A simulated month of 30 customers on the reference deployment, run with the Python client (as root)
 	@$(PYTEST) --timeout=1800 --capture=no tests/deployment/test_month.py
 
+test-pilot: build venv balancers clients ## A pilot becomes production on the reference deployment, or with SITE=one_node (as root; Java 25 and Maven; fetches 250 MB)
+	@deploy/nessie.sh "$(CLIENTS)"
+	@$(PYTEST) --timeout=1800 --capture=no tests/deployment/test_pilot.py -k $(or $(SITE),reference)
+
 test-samba: build venv ## LDAP sign-in with Debian's Samba as a domain controller, in a network namespace (as root)
 	@deploy/setup.sh samba samba-ad-provision samba-dsdb-modules samba-vfs-modules iproute2
 	@unshare --net sh -c 'ip link set lo up && $(PYTEST) tests/deployment/test_samba.py'

@@ -90,6 +90,7 @@ def gate_suites() -> list[Suite]:
         Suite("gate/upgrade", ("upgrade",)),
         Suite("gate/reference", ("test-reference",), ("root",)),
         Suite("gate/month", ("test-month",), ("root",)),
+        Suite("gate/pilot", ("test-pilot",), ("root", "java", "mvn")),
         Suite("gate/model", ("model", "SEEDS=1..30")),
         Suite("gate/model-access", ("model", "SEEDS=1..50", "MODEL=--access")),
         Suite("gate/model-streams", ("model", "SEEDS=1..50", "MODEL=--streams")),
@@ -126,6 +127,7 @@ def all_suites(root: Path) -> list[Suite]:
         *(Suite(f"breadth/{name}", ("bench-breadth", f"BENCH=--sections {name} --label {name} --results {FIGURES}"), ("root",))
           for name in ("balancer", "published", "iceberg-load", "stored-metadata", "upserts", "restricted", "import", "history", "hints",
                        "files", "vectors", "manifests", "wide", "catalog", "recipients")),
+        Suite("transfer", ("bench-transfer", f"BENCH=--results {FIGURES}"), ("root",)),
         Suite("model/checks", ("model-tests",)),
         Suite("model/seeds", ("model", "SEEDS=1..100")),
         Suite("model/access", ("model", "SEEDS=1..300", "MODEL=--access")),

@@ -45,19 +45,31 @@ daemon() {
   echo $! >"/run/$1.pid"
 }
 
+# systemctl VERB [OPTION...] UNIT...
 systemctl() {
-  local unit=${*: -1} variables start
-  local as_user=(setpriv --reuid "$unit" --regid "$unit" --clear-groups env --ignore-environment --chdir /)
+  local word
+  for word in "${@:2}"; do
+    [[ $word = -* ]] || control_unit "$1" "$word"
+  done
+}
+
+control_unit() {
+  local unit=$2 user=${2%-mirror@*} variables start
+  local as_user=(setpriv --reuid "$user" --regid "$user" --clear-groups env --ignore-environment --chdir /)
   if [ -f "/run/$unit.pid" ]; then
-    kill -KILL "$(cat "/run/$unit.pid")" && tail --pid "$(cat "/run/$unit.pid")" -s 0.05 -f /dev/null && rm "/run/$unit.pid"
+    kill "-$([ "$1" = disable ] && echo TERM || echo KILL)" "$(cat "/run/$unit.pid")" && tail --pid "$(cat "/run/$unit.pid")" -s 0.05 -f /dev/null && rm "/run/$unit.pid"
   fi
-  [ "$1" != kill ] || return 0
+  [[ $1 != kill && $1 != disable ]] || return 0
   case $unit in
     lakeport)
       mapfile -t variables </etc/lakeport/lakeport.env
       start=$(sed -n 's/^ExecStart=//p' "$REPOSITORY/deploy/systemd/lakeport.service")
       # The nodes share this machine's memory.
       daemon lakeport "${as_user[@]}" LAKEPORT_MEMORY=4GiB "${variables[@]}" sh -c "exec $start" ;;
+    lakeport-mirror@*)
+      mapfile -t variables < <(sed -n 's/^Environment=//p' "$REPOSITORY/deploy/systemd/lakeport-mirror@.service"; cat "/etc/lakeport/mirror-${unit#*@}.env")
+      start=$(sed -n 's/^ExecStart=//p' "$REPOSITORY/deploy/systemd/lakeport-mirror@.service")
+      daemon "$unit" "${as_user[@]}" "${variables[@]}" sh -c "exec $start" ;;
     haproxy) haproxy -D -p /run/haproxy.pid -f /etc/haproxy/haproxy.cfg >>haproxy.log 2>&1 || { cat haproxy.log; return 1; } ;;
     prometheus)
       daemon prometheus "${as_user[@]}" /usr/bin/prometheus --config.file /etc/prometheus/prometheus.yml --storage.tsdb.path /var/lib/prometheus ;;
