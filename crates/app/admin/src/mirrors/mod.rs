@@ -48,7 +48,7 @@ pub struct Mirrors {
     last: watch::Sender<Arc<Snapshot>>,
 }
 
-/// What the job needs of its node.
+/// The parts of a node that the job uses.
 #[derive(Clone)]
 struct Node {
     mirrors: Arc<Mirrors>,

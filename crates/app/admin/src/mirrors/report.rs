@@ -124,7 +124,7 @@ struct Taking<'a> {
     now_ms: u64,
 }
 
-/// What a report says about a table that the caller may write.
+/// The reported state of a table that the caller may write.
 struct Change<'a> {
     table: &'a MirrorTableReport,
     /// Whether its monitoring ends.

@@ -51,7 +51,7 @@ struct Seen {
 struct Watched {
     audience: Audience,
     tables: BTreeMap<Uuid, Seen>,
-    /// What the last pass began with.
+    /// The revisions at the start of the last pass.
     revisions: Option<Revisions>,
     /// When a table needs a look although control state stays the same.
     due: Instant,
