@@ -34,7 +34,7 @@ pub struct Alias {
     /// Absolute path of further CA certificates, for commands without `--ca-file`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ca_file: Option<PathBuf>,
-    /// Of temporary credentials.
+    /// The session token of temporary credentials.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub session_token: Option<String>,
     /// For a store that accepts only its own region, and does not name it.

@@ -4,7 +4,7 @@ use crate::names::Entry;
 use crate::{Advice, ClientError, Context};
 use lakeport_admin_api::{self as api, NewTableName, NewTableNames, Plan, TableTarget};
 
-/// What a change will do to access, or why that is unknown. The change itself reports its own errors.
+/// The effect of a change on access, or why that is unknown. The change itself reports its own errors.
 pub struct Outlook(Result<Plan, ClientError>);
 
 impl Outlook {

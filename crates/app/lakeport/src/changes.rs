@@ -91,7 +91,7 @@ mod tests {
         ("recover", "apply"),
         ("alias", "set remove"),
         ("share", "erase-copies activity doctor maintenance"),
-        ("table", "create register remove undrop checkpoint config tag mirror"),
+        ("table", "create register remove undrop checkpoint config tag mirror mirrors"),
         ("table warehouse", "create remove tag"),
         ("table warehouse maintenance", "set update remove run"),
         ("table maintenance", "set update remove run"),

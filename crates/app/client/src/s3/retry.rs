@@ -46,14 +46,14 @@ const SILENCE: Duration = Duration::from_secs(10);
 /// Keeps a store that hangs from costing every retry a whole timeout.
 const SILENT_TRIES_MAX: u32 = 4;
 
-/// What becomes of the body of a successful response.
+/// How the body of a successful response is read.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Reading {
     /// The caller reads it from [`Received::response`].
     ByCaller,
-    /// It is read into [`Received::body`]. The request is repeated if it breaks off.
+    /// The body is read into [`Received::body`]. The request is repeated if it breaks off.
     Whole,
-    /// It is an object, which `object_store` reads.
+    /// The body is an object, which `object_store` reads.
     Object,
 }
 
