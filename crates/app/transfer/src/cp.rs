@@ -76,7 +76,7 @@ fn is_general(error: &ClientError) -> bool {
 
 /// Copies objects from any stores into one.
 pub struct Copier {
-    /// From the target to itself.
+    /// The transfer from the target to itself.
     within: Transfer,
     /// Whether a source with another URL may still be the target, as through another node.
     may_be_one_store: Cell<bool>,

@@ -11,7 +11,7 @@ use reqwest::Method;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What sqlite3, psql and mysql put between and around columns.
+/// The characters that sqlite3, psql and mysql put between and around columns.
 const SEPARATORS: [char; 5] = [' ', '\t', '|', ',', '"'];
 
 pub(crate) struct Export {

@@ -43,7 +43,7 @@ struct Shared {
     uploads: Mutex<HashSet<String>>,
 }
 
-/// What the source says about an object.
+/// The headers and size of an object in the source.
 pub struct Head {
     pub headers: HeaderMap,
     pub size: u64,

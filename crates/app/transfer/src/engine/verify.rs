@@ -25,7 +25,7 @@ enum Kind {
     Checksum(Algorithm),
 }
 
-/// What a response states about the bytes of its object.
+/// The checksum that a response states for its object.
 #[derive(Debug, PartialEq)]
 struct Stated {
     kind: Kind,
@@ -51,7 +51,7 @@ enum State {
 
 /// The digest of a download so far.
 pub(super) struct Digest {
-    /// Of the current part, or of all bytes.
+    /// The running checksum of the current part, or of all bytes.
     state: Option<State>,
     /// The bytes that each unfinished part still lacks.
     parts_left: VecDeque<u64>,

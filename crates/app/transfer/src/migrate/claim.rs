@@ -16,7 +16,7 @@ const PAGE_BYTES: usize = 32 << 10;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Claim {
     pub(super) deployment: String,
-    /// As `KIND:NAME`, without spaces.
+    /// The claimed items, each as `KIND:NAME` without spaces.
     pub(super) items: BTreeSet<String>,
     /// Whether it has format 1, whose migration began in an empty store.
     pub(super) is_v1: bool,

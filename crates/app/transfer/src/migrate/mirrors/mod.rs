@@ -27,7 +27,7 @@ pub(super) struct Mirror {
     is_migrated: bool,
 }
 
-/// What MinIO has in the same folder.
+/// MinIO's files in the folder of a mirrored table.
 #[derive(Clone, Default)]
 pub(super) struct SourceFiles {
     pub(super) n_all: u64,

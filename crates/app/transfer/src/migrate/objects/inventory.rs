@@ -44,7 +44,7 @@ pub(in crate::migrate) struct Inventory {
     /// The same for Iceberg tables.
     #[serde(skip)]
     pub(in crate::migrate) iceberg_tables: BTreeSet<String>,
-    /// What MinIO has in the folders of mirrored tables.
+    /// MinIO's files in the folders of mirrored tables.
     #[serde(skip)]
     mirrored: BTreeMap<String, SourceFiles>,
     /// For each of those folders, a file of the target that a setting would reach, and that setting.
